@@ -38,7 +38,7 @@ func (d Diff) SlotCount() (slots int) {
 
 // Diff compares m, the older map, with to. Equal maps give equal results on every machine.
 func (m *Map) Diff(to *Map) Diff {
-	return Diff{Slots: diffSlots(m.owner, to.owner), Replicas: diffReplicas(m, to)}
+	return Diff{Slots: diffSlots(&m.owner.ofSlot, &to.owner.ofSlot), Replicas: diffReplicas(m, to)}
 }
 
 func diffSlots(from, to *[SlotCount]ID) []SlotMove {

@@ -83,9 +83,9 @@ func (s Shard) Slots() int { return countSlots(s.Ranges) }
 // and must not be changed.
 type Map struct {
 	epoch  Epoch
-	nodes  []Node         // sorted by id
-	shards []Shard        // sorted by id
-	owner  *[SlotCount]ID // every entry is the id of one of shards; shared by maps that cut the slots alike
+	nodes  []Node      // sorted by id
+	shards []Shard     // sorted by id
+	owner  *ownerTable // every slot is of one of shards; shared by maps that cut the slots alike
 }
 
 // NewMap checks and copies its arguments, sorts them and joins ranges that touch. The rules, each broken one an
@@ -95,7 +95,7 @@ func NewMap(epoch Epoch, nodes []Node, shards []Shard) (*Map, error) {
 	if epoch == 0 {
 		return nil, invalid("epoch: is 0")
 	}
-	m := &Map{epoch: epoch, nodes: slices.Clone(nodes), shards: make([]Shard, 0, len(shards)), owner: new([SlotCount]ID)}
+	m := &Map{epoch: epoch, nodes: slices.Clone(nodes), shards: make([]Shard, 0, len(shards)), owner: new(ownerTable)}
 	slices.SortFunc(m.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	if err := checkNodes(m.nodes); err != nil {
 		return nil, err
@@ -119,9 +119,10 @@ func NewMap(epoch Epoch, nodes []Node, shards []Shard) (*Map, error) {
 			return nil, invalid("shard %d: listed twice", m.shards[i].ID)
 		}
 	}
-	if free := slices.Index(m.owner[:], 0); free >= 0 {
+	if free := slices.Index(m.owner.ofSlot[:], 0); free >= 0 {
 		return nil, invalid("slot %d: has no owner", free)
 	}
+	m.owner.fillBlocks()
 	return m, nil
 }
 
@@ -179,10 +180,10 @@ func (m *Map) claim(s Shard) error {
 			return invalid("shard %d: range [%d, %d)", s.ID, r.From, r.To)
 		}
 		for slot := r.From; slot < r.To; slot++ {
-			if other := m.owner[slot]; other != 0 {
+			if other := m.owner.ofSlot[slot]; other != 0 {
 				return invalid("shard %d: slot %d is already owned by shard %d", s.ID, slot, other)
 			}
-			m.owner[slot] = s.ID
+			m.owner.ofSlot[slot] = s.ID
 		}
 	}
 	return nil
@@ -216,7 +217,7 @@ func (m *Map) Shard(id ID) (Shard, bool) {
 }
 
 // ShardOf is the shard that owns the slot: one table look-up. It panics unless slot < SlotCount.
-func (m *Map) ShardOf(slot Slot) ID { return m.owner[slot] }
+func (m *Map) ShardOf(slot Slot) ID { return m.owner.of(slot) }
 
 // SlotsOf is the number of slots that the shard owns, 0 if the map doesn't know it.
 func (m *Map) SlotsOf(id ID) int {

@@ -224,7 +224,7 @@ func TestDiffLeadsFromOneMapToTheOther(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		from, to := drawMap(t, "from"), drawMap(t, "to")
 		d := from.Diff(to)
-		owner := *from.owner
+		owner := from.owner.ofSlot
 		for _, move := range d.Slots {
 			for _, r := range move.Ranges {
 				for slot := r.From; slot < r.To; slot++ {
@@ -235,7 +235,7 @@ func TestDiffLeadsFromOneMapToTheOther(t *testing.T) {
 				}
 			}
 		}
-		if owner != *to.owner {
+		if owner != to.owner.ofSlot {
 			t.Fatal("the moves don't lead to the new map")
 		}
 		back := to.Diff(from)
