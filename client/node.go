@@ -142,22 +142,18 @@ type pool struct {
 }
 
 func newPool(cfg *config) *pool {
-	options := []grpc.DialOption{
+	options := append(ostrakapb.DialOptions(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStatsHandler(sendWatch{}),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDisableRetry(), // gRPC's own transparent retries stay: they resend only what nobody saw
-		grpc.WithDefaultCallOptions(
-			grpc.ForceCodecV2(ostrakapb.Codec{}),
-			grpc.MaxCallRecvMsgSize(messageBytesMax), grpc.MaxCallSendMsgSize(messageBytesMax)),
-		grpc.WithStaticStreamWindowSize(ostrakapb.StreamWindowBytes),
-		grpc.WithStaticConnWindowSize(ostrakapb.ConnWindowBytes),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageBytesMax), grpc.MaxCallSendMsgSize(messageBytesMax)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMax},
 			MinConnectTimeout: connectTimeout,
 		}),
-	}
+	)
 	if cfg.dialer != nil {
 		options = append(options, grpc.WithContextDialer(cfg.dialer))
 	}

@@ -1,6 +1,7 @@
 package ostrakapb
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -42,6 +43,28 @@ type fields struct{ rest []byte }
 // next returns a field's number and value: that of a varint in number, that of a length-delimited field in bytes, which
 // are the message's own. Fields of other types are left out: no message here has any that is known.
 func (f *fields) next() (field protowire.Number, kind protowire.Type, number uint64, bytes []byte, err error) {
+	// Nearly all fields have a tag of one byte, and a number or a length behind it.
+	if b := f.rest; len(b) >= 2 && b[0] >= 1<<3 && b[0] < 0x80 {
+		field, kind = protowire.DecodeTag(uint64(b[0]))
+		v, n := uint64(b[1]), 1
+		if v >= 0x80 {
+			v, n = protowire.ConsumeVarint(b[1:])
+		}
+		switch {
+		case n < 0:
+		case kind == protowire.VarintType:
+			f.rest = b[1+n:]
+			return field, kind, v, nil, nil
+		case kind == protowire.BytesType && v <= uint64(len(b)-1-n):
+			end := 1 + n + int(v)
+			f.rest = b[end:]
+			return field, kind, 0, b[1+n : end : end], nil
+		}
+	}
+	return f.nextOfAnyForm()
+}
+
+func (f *fields) nextOfAnyForm() (field protowire.Number, kind protowire.Type, number uint64, bytes []byte, err error) {
 	for len(f.rest) > 0 {
 		field, kind, n := protowire.ConsumeTag(f.rest)
 		if n < 0 {
@@ -70,11 +93,13 @@ func (f *fields) next() (field protowire.Number, kind protowire.Type, number uin
 	return 0, 0, 0, nil, nil
 }
 
+// Varints are written by package binary: they are protobuf's, and the compiler inlines its loop, where protowire's is a call for each tag.
+
 func appendVarintField(b []byte, field protowire.Number, v uint64) []byte {
 	if v == 0 {
 		return b
 	}
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), v)
+	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(field)<<3), v)
 }
 
 func appendBoolField(b []byte, field protowire.Number, v bool) []byte {
@@ -85,7 +110,7 @@ func appendBytesField(b []byte, field protowire.Number, v []byte) []byte {
 	if len(v) == 0 {
 		return b
 	}
-	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), v)
+	return append(begin(b, field, len(v)), v...)
 }
 
 // sizeVarintField and sizeBytesField are for fields whose tag takes one byte: all of those here.
@@ -103,9 +128,9 @@ func sizeBytesField(v []byte) int {
 	return 1 + protowire.SizeBytes(len(v))
 }
 
-// begin opens a length-delimited field whose content takes size bytes.
+// begin opens a length-delimited field, of a number below 16, whose content takes size bytes.
 func begin(b []byte, field protowire.Number, size int) []byte {
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.BytesType), uint64(size))
+	return binary.AppendUvarint(append(b, byte(protowire.EncodeTag(field, protowire.BytesType))), uint64(size))
 }
 
 // AppendRequestHeader appends a PipelineRequest's header.
@@ -147,7 +172,7 @@ func AppendCall(b []byte, number uint64, timeoutMicros int64, op []byte) []byte 
 	b = begin(b, requestCalls, sizeVarintField(number)+sizeVarintField(uint64(timeoutMicros))+1+protowire.SizeBytes(len(op)))
 	b = appendVarintField(b, callNumber, number)
 	b = appendVarintField(b, callTimeout, uint64(timeoutMicros))
-	return protowire.AppendBytes(protowire.AppendTag(b, callOp, protowire.BytesType), op)
+	return append(begin(b, callOp, len(op)), op...)
 }
 
 // AppendOp appends an operation's bytes.

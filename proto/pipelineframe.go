@@ -64,23 +64,6 @@ func (pipelineBuffers) Get(length int) *[]byte {
 
 func (pipelineBuffers) Put(b *[]byte) { FreePipelineBuffer(b) }
 
-// messages is where gRPC's buffers for whole messages come from, one size for each power of two. gRPC's own pool has five sizes,
-// the last two 32 KiB and 1 MiB, and clears what it gives out: each message in between cost the clearing of a megabyte, 6 % of
-// the nodes' processor time with 256 callers.
-var messages = newMessageBuffers()
-
-func newMessageBuffers() mem.BufferPool {
-	var exponents []uint8
-	for e := uint8(10); e <= 23; e++ {
-		exponents = append(exponents, e)
-	}
-	pool, err := mem.NewBinaryTieredBufferPool(exponents...)
-	if err != nil {
-		panic(err) // the sizes are constants
-	}
-	return pool
-}
-
 // Codec is gRPC's protobuf codec with buffers of its own, which takes a *PipelineFrame as it is, and tells when a *Counted has gone.
 type Codec struct{}
 
@@ -116,11 +99,11 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	case *Counted:
 		if mem.IsBelowBufferPoolingThreshold(proto.Size(v.Message)) { // nobody takes back what is so small
 			defer v.Gone()
-			return encodeMessage(v.Message, messages)
+			return encodeMessage(v.Message, Buffers)
 		}
-		return encodeMessage(v.Message, goneBuffers{messages, v.Gone})
+		return encodeMessage(v.Message, goneBuffers{Buffers, v.Gone})
 	case proto.Message:
-		return encodeMessage(v, messages)
+		return encodeMessage(v, Buffers)
 	}
 	return nil, fmt.Errorf("%T is no message", v)
 }
@@ -152,7 +135,7 @@ func (Codec) Unmarshal(data mem.BufferSlice, v any) error {
 		data.CopyTo(v.Bytes)
 		return nil
 	case proto.Message:
-		whole := data.MaterializeToBuffer(messages)
+		whole := data.MaterializeToBuffer(Buffers)
 		defer whole.Free()
 		return proto.Unmarshal(whole.ReadOnlyData(), v)
 	}

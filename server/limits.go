@@ -184,13 +184,10 @@ func serverOptions(node nodeView, m *metrics, logger *slog.Logger) []grpc.Server
 	l := node.Limits()
 	g := &gate{limits: l, explain: explainer{node}, metrics: m, logger: logger}
 	messageMax := max(l.messageBytesMax(), transport.MessageBytesMax)
-	return []grpc.ServerOption{
-		grpc.ForceServerCodecV2(ostrakapb.Codec{}),
+	return append(ostrakapb.ServerOptions(),
 		grpc.MaxRecvMsgSize(messageMax),
 		grpc.MaxSendMsgSize(messageMax),
 		grpc.MaxHeaderListSize(headerBytesMax),
-		grpc.StaticStreamWindowSize(ostrakapb.StreamWindowBytes),
-		grpc.StaticConnWindowSize(ostrakapb.ConnWindowBytes),
 		grpc.MaxConcurrentStreams(uint32(l.StreamsPerConnectionMax)),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),
@@ -199,7 +196,7 @@ func serverOptions(node nodeView, m *metrics, logger *slog.Logger) []grpc.Server
 		grpc.ChainStreamInterceptor(g.stream),
 		// Stop returns once no handler runs, so that what handlers use can be closed after it.
 		grpc.WaitForHandlers(true),
-	}
+	)
 }
 
 // limitConnections bounds the connections that l has open at once. One more is accepted and closed before a

@@ -220,14 +220,12 @@ func (t *Transport) resolve(node shard.NodeID) (string, error) {
 // connect prepares a connection; gRPC dials when it is used, and again when it broke.
 func (t *Transport) connect(dial func(context.Context) (net.Conn, error), more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	// The target is only a name: an address need not be spelled as gRPC wants it.
-	return grpc.NewClient("passthrough:///node", append(more,
+	return grpc.NewClient("passthrough:///node", append(append(ostrakapb.DialOptions(), more...),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: t.redial(), MinConnectTimeout: t.cfg.DialTimeout}),
-		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(ostrakapb.Codec{}), grpc.MaxCallRecvMsgSize(MessageBytesMax), grpc.MaxCallSendMsgSize(MessageBytesMax)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MessageBytesMax), grpc.MaxCallSendMsgSize(MessageBytesMax)),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithStaticStreamWindowSize(ostrakapb.StreamWindowBytes),
-		grpc.WithStaticConnWindowSize(ostrakapb.ConnWindowBytes),
 		grpc.WithIdleTimeout(0),
 	)...)
 }
