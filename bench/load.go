@@ -175,12 +175,12 @@ func newCaller(l *load, index int) *caller {
 
 func (c *caller) closedLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		begin := time.Now()
-		if begin.Sub(c.load.start) >= c.load.duration {
+		begin := time.Since(c.load.start) // which asks one clock, and time.Now two
+		if begin >= c.load.duration {
 			return
 		}
 		failed, err := c.call(ctx)
-		c.load.record(c.index, time.Since(begin), failed, err)
+		c.load.record(c.index, time.Since(c.load.start)-begin, failed, err)
 	}
 }
 

@@ -79,8 +79,8 @@ type attempt struct {
 	epoch  uint64
 	route  *shardRoute
 	node   *node
-	// deadline is the operation's.
-	deadline time.Time
+	// began is the attempt's, deadline the operation's.
+	began, deadline time.Time
 }
 
 // held: it must not be made again unless nothing of it was sent, so it waits for its answer.
@@ -108,17 +108,17 @@ func (c *Client) repeat(ctx context.Context, k *kind, o operation, a *attempt) e
 
 // insist is the loop behind repeat.
 func (c *Client) insist(ctx context.Context, k *kind, o operation, a *attempt) error {
-	a.write = k.write
+	a.write, a.began = k.write, time.Now()
 	deadline, bounded := ctx.Deadline()
 	given := c.cfg.timeout
 	if bounded {
-		a.deadline, given = deadline, time.Until(deadline)
+		a.deadline, given = deadline, deadline.Sub(a.began)
 	} else {
-		a.deadline = time.Now().Add(given)
+		a.deadline = a.began.Add(given)
 	}
 	defer a.name.drop()
 	var way course
-	for {
+	for ; ; a.began = time.Now() {
 		if err := c.over(ctx, &way, &a.name); err != nil {
 			return fmt.Errorf("%s: %w", k.name, err)
 		}
@@ -233,7 +233,7 @@ func (o *keyOperation) piped(ctx context.Context, c *Client, a *attempt) (f *fai
 	if o.stale && c.hedging != nil {
 		out = c.hedging.call(ctx, a, o.op)
 	} else {
-		out = a.node.pipeline.call(ctx, c.newCall(a, o.op, time.Now()))
+		out = a.node.pipeline.call(ctx, c.newCall(a, o.op, a.began))
 	}
 	if errors.Is(out.err, errPipelineAbsent) {
 		return nil, true

@@ -84,7 +84,7 @@ func (h *hedging) rest() { h.restUntil.Store(monotonic(time.Now().Add(hedgeRest)
 
 // call makes an attempt over its node's stream, and, if that takes too long, over another's as well. a is that of the answer afterwards.
 func (h *hedging) call(ctx context.Context, a *attempt, op *ostrakapb.Op) outcome {
-	call := h.c.newCall(a, op, time.Now())
+	call := h.c.newCall(a, op, a.began)
 	first, err := a.node.pipeline.push(call)
 	if err != nil {
 		return outcome{err: err}

@@ -33,13 +33,13 @@ func (s *pipe) joins() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	j := &s.join
-	j.holds = !s.draining && !j.hurries && j.answered < j.asked && len(s.waiting) >= joinFrom && len(s.queue) > 0 && !s.fillsLocked(len(s.queue))
+	j.holds = !s.draining && !j.hurries && j.answered < j.asked && s.waiting.count >= joinFrom && len(s.queue) > 0 && !s.fillsLocked(len(s.queue))
 	return j.holds
 }
 
 // fillsLocked tells whether so many queued calls need not wait for more.
 func (s *pipe) fillsLocked(queued int) bool {
-	return queued >= min((len(s.waiting)+queued)/joinPart, joinFull)
+	return queued >= min((s.waiting.count+queued)/joinPart, joinFull)
 }
 
 // joined is called when the callers of some answers have been woken.

@@ -33,13 +33,8 @@ func (c *Client) Get(ctx context.Context, key []byte, opts ...ReadOption) (Value
 	if ok {
 		return v, nil
 	}
-	var m struct { // one allocation for the five
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Get
-		get    ostrakapb.GetRequest
-		header ostrakapb.Header
-		run    keyOperation
-	}
+	m := spareGets.take()
+	defer spareGets.give(m)
 	m.op.Op, m.kind.Get, m.get.Header = &m.kind, &m.get, &m.header
 	m.get.Key, m.get.Level = key, o.level
 	m.run = keyOperation{kind: kind{name: "get", stale: o.stale(), strict: o.strict}, key: key, header: &m.header, op: &m.op, demand: demand}
@@ -108,13 +103,8 @@ type SetResult struct {
 //
 // Errors: a *ConditionError (ErrConditionNotMet), ErrUnavailable, ErrOutcomeUnknown, ErrLimit, ErrInvalid, and ErrLeaseLost with WithLease.
 func (c *Client) Set(ctx context.Context, key, value []byte, opts ...SetOption) (SetResult, error) {
-	var m struct { // one allocation for the five
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Set
-		set    ostrakapb.SetRequest
-		header ostrakapb.Header
-		run    keyOperation
-	}
+	m := spareSets.take()
+	defer spareSets.give(m)
 	m.op.Op, m.kind.Set, m.set.Header = &m.kind, &m.set, &m.header
 	m.set.Key, m.set.Value = key, value
 	for _, opt := range opts {

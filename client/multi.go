@@ -27,16 +27,12 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 		return results
 	}
 	m := c.newMulti(kind{name: "multi-get", stale: o.stale(), strict: o.strict}, len(keys))
+	defer m.release()
 	m.demand = demand
-	reads := make([]struct { // one allocation for all
-		op   ostrakapb.Op
-		kind ostrakapb.Op_Get
-		get  ostrakapb.GetRequest
-		near nearRead
-		to   *GetResult
-	}, len(keys))
+	reads := spareReads.take(len(keys))
+	defer spareReads.give(reads)
 	for i, key := range keys {
-		r := &reads[len(m.parts)]
+		r := &(*reads)[len(m.parts)]
 		var ok bool
 		if r.near, results[i].Value, ok = c.near.get(ctx, o, key, demand); ok {
 			continue
@@ -46,7 +42,7 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 	}
 	m.run(ctx)
 	for i := range m.parts {
-		p, r := &m.parts[i], &reads[i]
+		p, r := &m.parts[i], &(*reads)[i]
 		if r.to.Err = p.err; p.err == nil {
 			r.to.Value, r.to.Err = c.valueOf(p.route.id, p.result.GetGet())
 		}
@@ -71,14 +67,11 @@ type SetItem struct {
 // items of one key are written in an order that is not defined. Errors are as from Set.
 func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
 	m := c.newMulti(kind{name: "multi-set", write: true}, len(items))
-	sets := make([]struct { // one allocation for all
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Set
-		set    ostrakapb.SetRequest
-		header ostrakapb.Header
-	}, len(items))
+	defer m.release()
+	sets := spareWrites.take(len(items))
+	defer spareWrites.give(sets)
 	for i, item := range items {
-		s := &sets[i]
+		s := &(*sets)[i]
 		s.op.Op, s.kind.Set, s.set.Key, s.set.Value, s.set.Header = &s.kind, &s.set, item.Key, item.Value, &s.header
 		var err error
 		if item.TTL != 0 {
@@ -101,6 +94,7 @@ func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
 // what became of it, and an error or nil. It is not atomic. Errors are as from Delete.
 func (c *Client) MultiDelete(ctx context.Context, keys [][]byte) ([]DeleteResult, []error) {
 	m := c.newMulti(kind{name: "multi-delete", write: true}, len(keys))
+	defer m.release()
 	for _, key := range keys {
 		req := &ostrakapb.DeleteRequest{Key: key, Header: new(ostrakapb.Header)}
 		m.add(key, nil, nil, &ostrakapb.Op{Op: &ostrakapb.Op_Delete{Delete: req}}).header = req.Header

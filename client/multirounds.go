@@ -28,6 +28,7 @@ type multi struct {
 	kind
 	demand *demand // of reads; nil: none
 	parts  []part
+	room   *[]part // of parts
 	// given is the time that it has.
 	given time.Duration
 	// shards are those of its keys.
@@ -68,8 +69,12 @@ type part struct {
 func (p *part) pending() bool { return p.result == nil && p.err == nil }
 
 func (c *Client) newMulti(k kind, size int) *multi {
-	return &multi{c: c, kind: k, parts: make([]part, 0, size), shards: make(map[shard.ID]*multiShard), opsMax: messageOpsMax}
+	room := spareParts.take(size)
+	return &multi{c: c, kind: k, parts: (*room)[:0], room: room, shards: make(map[shard.ID]*multiShard), opsMax: messageOpsMax}
 }
+
+// release is called when the results have been taken.
+func (m *multi) release() { spareParts.give(m.room) }
 
 // add appends a part, of which there must be no more than were announced. err, or a size over its limit, fails it before anything is sent.
 func (m *multi) add(key, value []byte, err error, op *ostrakapb.Op) *part {

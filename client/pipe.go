@@ -25,9 +25,8 @@ type pipe struct {
 	mu         sync.Mutex
 	queue      []*pipelineCall
 	queueBytes int
-	// waiting are the calls that were sent, by number.
-	waiting map[uint64]*pipelineCall
-	number  uint64
+	waiting    sentCalls
+	number     uint64
 	// latest is the number of the first call in the latest message.
 	latest uint64
 	join   joining
@@ -46,8 +45,7 @@ type pipe struct {
 
 func newPipe(owner *pipeline) *pipe {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &pipe{owner: owner, cancel: cancel, wake: make(chan struct{}, 1), watched: make(chan struct{}, 1),
-		waiting: make(map[uint64]*pipelineCall)}
+	s := &pipe{owner: owner, cancel: cancel, wake: make(chan struct{}, 1), watched: make(chan struct{}, 1)}
 	owner.running.Go(func() { s.run(ctx) })
 	owner.running.Go(func() { s.watch(ctx) })
 	return s
@@ -97,7 +95,7 @@ func (s *pipe) abandon(c *pipelineCall) bool {
 		return false
 	}
 	c.over = true
-	delete(s.waiting, c.number)
+	s.waiting.take(c.number)
 	return true
 }
 
@@ -184,7 +182,7 @@ func (s *pipe) end(err error) {
 			woken = append(woken, c)
 		}
 	}
-	for _, c := range s.waiting {
+	for c := range s.waiting.all {
 		if absent {
 			c.number = 0 // a node without the method has not looked at it
 		}
@@ -192,7 +190,7 @@ func (s *pipe) end(err error) {
 			woken = append(woken, c)
 		}
 	}
-	s.queue, s.waiting = nil, nil
+	s.queue, s.waiting = nil, sentCalls{}
 	s.mu.Unlock()
 	s.owner.drop(s)
 	for _, c := range woken {
@@ -275,7 +273,7 @@ func (s *pipe) next() (message *ostrakapb.PipelineFrame, draining bool) {
 		if !c.write {
 			s.join.asked = s.latest
 		}
-		s.waiting[c.number] = c
+		s.waiting.add(c)
 		if s.silentSince.IsZero() {
 			s.silentSince = now
 		}
@@ -300,9 +298,9 @@ func (s *pipe) next() (message *ostrakapb.PipelineFrame, draining bool) {
 func (s *pipe) unsend() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for number, c := range s.waiting {
-		if number >= s.latest {
-			delete(s.waiting, number)
+	for c := range s.waiting.all {
+		if c.number >= s.latest {
+			s.waiting.take(c.number)
 			c.number = 0
 			s.queue = append(s.queue, c)
 			s.queueBytes += len(c.op)
@@ -380,8 +378,7 @@ func (s *pipe) settleAll(answers *ostrakapb.AnswerReader, answered []*pipelineCa
 			s.owner.large.Store(true)
 		}
 		s.mu.Lock()
-		if c := s.waiting[number]; c != nil { // else its caller has gone
-			delete(s.waiting, number)
+		if c := s.waiting.take(number); c != nil { // else its caller has gone
 			c.settleLocked(result, nil)
 			answered = append(answered, c)
 			if !c.write {
@@ -398,7 +395,7 @@ func (s *pipe) spoke() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.heard, s.silentSince = true, time.Time{}
-	if len(s.waiting) > 0 {
+	if s.waiting.count > 0 {
 		s.silentSince = now
 	}
 	if s.silenced {
@@ -445,9 +442,9 @@ func (s *pipe) look(now time.Time) bool {
 			woken = append(woken, c)
 		}
 	}
-	for number, c := range s.waiting {
+	for c := range s.waiting.all {
 		if err := c.late(now, s.silenced); err != nil {
-			delete(s.waiting, number)
+			s.waiting.take(c.number)
 			c.settleLocked(nil, err)
 			woken = append(woken, c)
 			continue
@@ -457,7 +454,7 @@ func (s *pipe) look(now time.Time) bool {
 			suspicious = append(suspicious, c.route)
 		}
 	}
-	s.watching = len(s.queue)+len(s.waiting) > 0
+	s.watching = len(s.queue)+s.waiting.count > 0
 	busy := s.watching
 	s.mu.Unlock()
 	for _, c := range woken {

@@ -48,7 +48,7 @@ func TestNodeWithoutPipeline(t *testing.T) {
 // testPipe is a stream without goroutines, and calls that wait on it.
 func testPipe(t *testing.T, calls int) (*pipe, []*pipelineCall) {
 	t.Helper()
-	s := &pipe{wake: make(chan struct{}, 1), watched: make(chan struct{}, 1), waiting: make(map[uint64]*pipelineCall),
+	s := &pipe{wake: make(chan struct{}, 1), watched: make(chan struct{}, 1),
 		owner: &pipeline{header: func() *ostrakapb.Header { return &ostrakapb.Header{LowestUnanswered: 9} }, suspect: func(*shardRoute) {},
 			silence: time.Hour, silent: func() {}, spoke: func() {}}}
 	op, err := ostrakapb.AppendOp(nil, &ostrakapb.Op{Op: &ostrakapb.Op_Set{Set: &ostrakapb.SetRequest{Key: []byte("k")}}})
@@ -121,8 +121,8 @@ func TestCallsAreJoined(t *testing.T) {
 	if _, err := s.settle(answers(t, 2, 2, 99), nil); err != nil {
 		t.Fatal(err)
 	}
-	if len(calls[1].done) != 1 || len(s.waiting) != 8 || !calls[1].result.GetSet().GetDone() {
-		t.Errorf("%d answers to call 1, %d calls wait", len(calls[1].done), len(s.waiting))
+	if len(calls[1].done) != 1 || s.waiting.count != 8 || !calls[1].result.GetSet().GetDone() {
+		t.Errorf("%d answers to call 1, %d calls wait", len(calls[1].done), s.waiting.count)
 	}
 	if s.abandon(calls[1]) {
 		t.Error("a call that has its answer was taken back")
