@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -31,8 +32,6 @@ type calls struct {
 	// busy are the lanes that have writes to flush, reads the groups that have been begun.
 	busy  []*lane
 	reads []*readGroup
-	// spare holds writes that were made but not used yet.
-	spare []raftfsm.Write
 }
 
 // answers takes what became of operations. Each is answered once, by one of these.
@@ -108,25 +107,27 @@ func (c *calls) begin(ctx context.Context) (err error) {
 func (c *calls) add(number uint64, client *ostrakapb.Header, op *ostrakapb.Op, deadline time.Time, left int) (room int, err error) {
 	switch o := op.GetOp().(type) {
 	case *ostrakapb.Op_Get:
-		return readRoom(o.Get.GetKey()), c.addRead(keyRead{number: number, key: o.Get.GetKey(), deadline: deadline}, o.Get)
+		return readRoom(o.Get.GetKey()), c.addRead(keyRead{number: number, key: o.Get.GetKey(), deadline: deadline}, o.Get, left)
 	case *ostrakapb.Op_Ttl:
-		return readRoom(o.Ttl.GetKey()), c.addRead(keyRead{number: number, key: o.Ttl.GetKey(), valueless: true, deadline: deadline}, o.Ttl)
+		return readRoom(o.Ttl.GetKey()), c.addRead(keyRead{number: number, key: o.Ttl.GetKey(), valueless: true, deadline: deadline}, o.Ttl, left)
 	}
-	if len(c.spare) == 0 {
-		c.spare = make([]raftfsm.Write, min(max(left, 1), writesAtOnce))
-	}
-	w := &c.spare[0]
+	w := spareWrites.Get().(*raftfsm.Write)
 	if err := c.addWrite(w, client, op); err != nil {
-		w.Op, w.Session = store.Op{}, raftfsm.Session{}
+		release(w)
 		return 0, err
 	}
 	w.Number, w.Deadline = number, deadline
-	c.spare = c.spare[1:]
 	return writeRoom(&w.Op), nil
 }
 
-// writesAtOnce is how many writes are made with one allocation, which stays until all of them are answered.
-const writesAtOnce = 64
+// spareWrites are zero. They were half of a leader's garbage.
+var spareWrites = sync.Pool{New: func() any { return new(raftfsm.Write) }}
+
+// release has a write used again that nobody knows of any more. Not for one that somebody may yet try to withdraw.
+func release(w *raftfsm.Write) {
+	*w = raftfsm.Write{}
+	spareWrites.Put(w)
+}
 
 func (c *calls) addWrite(w *raftfsm.Write, client *ostrakapb.Header, op *ostrakapb.Op) error {
 	header, err := mutationOf(op, &w.Op)
@@ -156,7 +157,10 @@ func (c *calls) addWrite(w *raftfsm.Write, client *ostrakapb.Header, op *ostraka
 	return nil
 }
 
-func (c *calls) addRead(r keyRead, asked readRequest) error {
+// readsAtOnce bounds the room that a group begins with: what follows may be writes.
+const readsAtOnce = 32
+
+func (c *calls) addRead(r keyRead, asked readRequest, left int) error {
 	d, err := demandOf(asked)
 	if err != nil {
 		return err
@@ -178,7 +182,9 @@ func (c *calls) addRead(r keyRead, asked readRequest) error {
 			return nil
 		}
 	}
-	c.reads = append(c.reads, &readGroup{shard: l.shard, demand: d, replica: l.replica, reads: []keyRead{r}})
+	// Room for all that is left where one shard has them all, and the less the more groups there are.
+	reads := append(make([]keyRead, 0, min(left, readsAtOnce)>>len(c.reads)), r)
+	c.reads = append(c.reads, &readGroup{shard: l.shard, demand: d, replica: l.replica, reads: reads})
 	return nil
 }
 

@@ -287,9 +287,10 @@ func (p *pipeline) wrote(id shard.ID, writes []*raftfsm.Write, taken bool) {
 		out.room += writeRoom(&w.Op)
 		if err := ended(id, w); err != nil {
 			out.refuse(w.Number, err)
-			continue
+		} else {
+			out.write(w)
 		}
-		out.write(w)
+		release(w)
 	}
 	p.putWrites(id, out, taken)
 }
