@@ -771,6 +771,8 @@ type HeartbeatReplies struct {
 	Success []bool                 `protobuf:"varint,4,rep,packed,name=success,proto3" json:"success,omitempty"`
 	// Rows that raft did not answer, and why.
 	Refused []*HeartbeatRefusal `protobuf:"bytes,5,rep,name=refused,proto3" json:"refused,omitempty"`
+	// The index up to which the replica's log is known to be that of the term's leader; 0: not known. Earlier builds leave the column out.
+	Agreed []uint64 `protobuf:"varint,6,rep,packed,name=agreed,proto3" json:"agreed,omitempty"`
 	// As in AppendEntriesReply, of all rows with success.
 	PromiseMs     uint32 `protobuf:"varint,10,opt,name=promise_ms,json=promiseMs,proto3" json:"promise_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -838,6 +840,13 @@ func (x *HeartbeatReplies) GetSuccess() []bool {
 func (x *HeartbeatReplies) GetRefused() []*HeartbeatRefusal {
 	if x != nil {
 		return x.Refused
+	}
+	return nil
+}
+
+func (x *HeartbeatReplies) GetAgreed() []uint64 {
+	if x != nil {
+		return x.Agreed
 	}
 	return nil
 }
@@ -2232,13 +2241,14 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"to_replica\x18\x04 \x03(\x04R\ttoReplica\x12\x12\n" +
 	"\x04term\x18\x05 \x03(\x04R\x04term\x12\x1a\n" +
 	"\bprotocol\x18\x06 \x03(\rR\bprotocol\x12\x16\n" +
-	"\x06commit\x18\a \x03(\x04R\x06commit\"\xbf\x01\n" +
+	"\x06commit\x18\a \x03(\x04R\x06commit\"\xd7\x01\n" +
 	"\x10HeartbeatReplies\x12\x14\n" +
 	"\x05round\x18\x01 \x01(\x04R\x05round\x12\x10\n" +
 	"\x03row\x18\x02 \x03(\rR\x03row\x12\x12\n" +
 	"\x04term\x18\x03 \x03(\x04R\x04term\x12\x18\n" +
 	"\asuccess\x18\x04 \x03(\bR\asuccess\x126\n" +
-	"\arefused\x18\x05 \x03(\v2\x1c.ostraka.v1.HeartbeatRefusalR\arefused\x12\x1d\n" +
+	"\arefused\x18\x05 \x03(\v2\x1c.ostraka.v1.HeartbeatRefusalR\arefused\x12\x16\n" +
+	"\x06agreed\x18\x06 \x03(\x04R\x06agreed\x12\x1d\n" +
 	"\n" +
 	"promise_ms\x18\n" +
 	" \x01(\rR\tpromiseMs\":\n" +

@@ -48,11 +48,22 @@ type Timing struct {
 	// false alarms under load.
 	Election time.Duration
 	// LeaderLease is how long a leader goes on without answers from a majority. Default Election: nobody else is elected before. It
-	// must leave room for the time between two heartbeats, up to 0.5 × Election. No read relies on it.
+	// must leave room for the time between two heartbeats, up to 0.5 × Election, and
+	// at rest it may be longer by as much. No read relies on it.
 	LeaderLease time.Duration
 	// Commit is how long a follower that was just restarted may not know what an idle shard has committed, up to twice this;
-	// others learn it with the next heartbeat. Default 1 s; it costs a message per follower each time.
+	// others learn it with the next heartbeat. Default 1 s; it wakes a goroutine per follower each time.
 	Commit time.Duration
+}
+
+const defaultElection = time.Second
+
+// HeartbeatEvery is for transport.Config: twice within Election, with a tenth of it to spare. raft's own pauses are up to 0.2 × Election.
+func (t Timing) HeartbeatEvery() time.Duration { return cmp.Or(t.Election, defaultElection) * 45 / 100 }
+
+// HeartbeatGather is for transport.Config.
+func (t Timing) HeartbeatGather() time.Duration {
+	return min(cmp.Or(t.Election, defaultElection), defaultElection) / 10
 }
 
 // ProposerConfig bounds one group's writes on their way to the log.
@@ -115,7 +126,7 @@ type ReapConfig struct {
 func (c *Config) withDefaults() (Config, error) {
 	d := *c
 	d.HistoryBytes = cmp.Or(d.HistoryBytes, 8<<20)
-	d.Timing.Election = cmp.Or(d.Timing.Election, time.Second)
+	d.Timing.Election = cmp.Or(d.Timing.Election, defaultElection)
 	d.Timing.LeaderLease = cmp.Or(d.Timing.LeaderLease, d.Timing.Election)
 	d.Timing.Commit = cmp.Or(d.Timing.Commit, time.Second)
 	d.Proposer.QueueOpsMax = cmp.Or(d.Proposer.QueueOpsMax, 4096)

@@ -56,7 +56,7 @@ const memoryBeat = 50 * time.Millisecond
 // lowerMark is where a node that was over takes growth again: 19/20 of its limit.
 func lowerMark(limit int64) int64 { return limit - limit/20 }
 
-// reportElections times the election timeout is how long a report counts: answers to heartbeats come three times in each.
+// reportElections times the election timeout is how long a report counts: answers to heartbeats come twice in each.
 const reportElections = 3
 
 // ErrMemory: a voter's node is over its memory limit, and the write would take more. *MemoryError says which.

@@ -160,6 +160,10 @@ func (n *testNode) open() {
 		t.Fatal(err)
 	}
 	n.machine = n.c.network.Host(string(n.id))
+	cfg := Config{Node: n.id, Storage: n.disks, Clock: n.clock, Logger: logger, Fatal: fatal}
+	if n.adjust != nil {
+		n.adjust(&cfg)
+	}
 	n.transport, err = transport.New(transport.Config{Promise: n.promise, Self: n.id, ClusterID: func() string { return "test" }, Incarnation: func() uint64 { return 1 },
 		Resolve: func(id shard.NodeID) (string, bool) { return string(id), true },
 		Confirmer: func(items []transport.ConfirmItem) []bool {
@@ -168,15 +172,13 @@ func (n *testNode) open() {
 			}
 			return make([]bool, len(items))
 		},
+		HeartbeatEvery: cfg.Timing.HeartbeatEvery(), HeartbeatGather: cfg.Timing.HeartbeatGather(),
 		Dial:   n.dial,
 		Logger: logger})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := Config{Node: n.id, Storage: n.disks, Transport: n.transport, Clock: n.clock, Logger: logger, Fatal: fatal}
-	if n.adjust != nil {
-		n.adjust(&cfg)
-	}
+	cfg.Transport = n.transport
 	if n.host, err = NewHost(cfg); err != nil {
 		t.Fatal(err)
 	}

@@ -359,7 +359,7 @@ func (l *life) followLeadership() {
 			return
 		case leads := <-l.raft.LeaderCh():
 			l.leads.Store(nil)
-			l.paceHeartbeats(leads)
+			l.allowTransfers(leads)
 			if !leads {
 				continue
 			}
@@ -372,19 +372,16 @@ func (l *life) followLeadership() {
 	}
 }
 
-// paceHeartbeats halves how often a leader beats. raft does so at a tenth to a fifth of the leader's own HeartbeatTimeout, which is
-// a follower's patience otherwise, and takes a change of it at any time: so a leader has twice the timeout, and beats each
-// follower three times in one Election rather than six. raft wants ElectionTimeout not to be less; for a leader that bounds
-// transfers of leadership alone.
-func (l *life) paceHeartbeats(leads bool) {
+// allowTransfers gives a leader twice a candidate's ElectionTimeout: that is after how long raft gives up a transfer of leadership.
+func (l *life) allowTransfers(leads bool) {
 	election := l.replica.host.cfg.Timing.Election
 	if leads {
 		election *= 2
 	}
 	c := l.raft.ReloadableConfig()
-	c.HeartbeatTimeout, c.ElectionTimeout = election, election
+	c.ElectionTimeout = election
 	if err := l.raft.ReloadConfig(c); err != nil {
-		l.replica.log.Error("the pace of heartbeats can't be changed", "error", err)
+		l.replica.log.Error("the election timeout can't be changed", "error", err)
 	}
 }
 
@@ -568,7 +565,7 @@ func (l *life) transferLeadership(to voter) error {
 		return errNotCaughtUp
 	}
 	address := transport.Address(to.node, to.replica)
-	patience := answerElections * l.replica.host.cfg.Timing.Election // raft gives up after two: see paceHeartbeats
+	patience := answerElections * l.replica.host.cfg.Timing.Election // raft gives up after two: see allowTransfers
 	resume := l.proposer.pause(patience)
 	if resume == nil {
 		return errUnanswered

@@ -47,9 +47,9 @@ func TestFollowersLearnOfTheLastWrite(t *testing.T) {
 	})
 }
 
-// TestLeadersBeatHalfAsOften as raft would, and do so again only once they lead; one that stopped leading has a follower's
-// patience.
-func TestLeadersBeatHalfAsOften(t *testing.T) {
+// TestLeadersAtRest send a heartbeat at each tick, and nothing else. They have twice the time for a transfer, and one that stopped leading has a
+// candidate's patience.
+func TestLeadersAtRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, 3, 1, nil)
 		election := c.nodes[0].host.cfg.Timing.Election
@@ -62,18 +62,19 @@ func TestLeadersBeatHalfAsOften(t *testing.T) {
 				}
 				c.eventually("each has its timeout", func() bool {
 					got := n.group(1).replica.current.Load().raft.ReloadableConfig()
-					return got.HeartbeatTimeout == want && got.ElectionTimeout == want
+					return got.HeartbeatTimeout == election && got.ElectionTimeout == want
 				})
 			}
 		}
 		lead := c.leader(1)
 		paced(lead)
 		peer := c.follower(1)
-		before := lead.transport.Stats()[peer.id].Sent.Heartbeats
-		time.Sleep(time.Minute)
-		beats := lead.transport.Stats()[peer.id].Sent.Heartbeats - before
-		if beats < 60*2 || beats > 60*4 {
-			t.Errorf("%d heartbeats in a minute", beats)
+		time.Sleep(3 * election)
+		before := lead.transport.Stats()[peer.id].Sent
+		time.Sleep(100 * lead.host.cfg.Timing.HeartbeatEvery())
+		after := lead.transport.Stats()[peer.id].Sent
+		if beats, all := after.Heartbeats-before.Heartbeats, after.Envelopes-before.Envelopes; beats < 99 || beats > 101 || all > beats+1 {
+			t.Errorf("%d heartbeats in 100 ticks, of %d messages", beats, all)
 		}
 		if err := lead.group(1).TransferLeadership(peer.id); err != nil {
 			t.Fatal(err)

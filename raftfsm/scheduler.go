@@ -291,6 +291,10 @@ const balanceMovesMax = 4
 func (s *scheduler) room() {
 	var full []*life
 	peers := s.host.cfg.Transport.Stats()
+	someFull := false
+	for _, p := range peers {
+		someFull = someFull || p.DiskFull
+	}
 	for _, r := range s.host.replicas() {
 		l := r.current.Load()
 		if l == nil {
@@ -299,7 +303,7 @@ func (s *scheduler) room() {
 		if l.stores.Log.Full() != nil {
 			full = append(full, l)
 		}
-		l.crowded.Store(l.lacksRoom(peers))
+		l.crowded.Store(someFull && l.lacksRoom(peers))
 	}
 	s.host.cfg.Transport.ReportDiskFull(len(full) > 0)
 	for _, l := range full {

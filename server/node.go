@@ -235,6 +235,10 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 		Resolve:     n.book.address,
 		Known:       n.book.isMember,
 		Outlived:    n.outlived,
+
+		HeartbeatEvery:  n.cfg.Timing.HeartbeatEvery(),
+		HeartbeatGather: n.cfg.Timing.HeartbeatGather(),
+
 		Learned: func(hs *ostrakapb.Handshake) {
 			n.book.learn(shard.NodeID(hs.GetNodeId()), hs.GetAddress(), hs.GetIncarnation())
 		},

@@ -182,15 +182,16 @@ func (n *Node) followState(part *membership, state *raftfsm.ClusterState) {
 	held := n.identity.Load().holdings(part.planned)
 	for _, group := range slices.Sorted(maps.Keys(held)) {
 		want, ok := state.MemberOn(group, n.NodeID())
+		lost, isLost := part.lostReplica(group)
 		// Ids only grow: a state that names a lower one is older than what is held here.
-		if !ok || want.Replica < held[group].ID {
+		if !ok || want.Replica < held[group].ID || want.Replica == held[group].ID && !isLost {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(n.life, 5*time.Second)
 		var err error
 		if want.Replica > held[group].ID {
 			err = n.takeUp(ctx, part, state, group, held[group], want.Replica)
-		} else if lost, ok := part.lostReplica(group); ok && lost.id == want.Replica {
+		} else if lost.id == want.Replica {
 			err = n.report(ctx, part, group, lost.id, ostrakapb.ReplicaEvent_REPLICA_EVENT_LOST)
 		}
 		cancel()

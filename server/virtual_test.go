@@ -129,6 +129,35 @@ func TestClusterInVirtualTime(t *testing.T) {
 	})
 }
 
+// Heartbeats keep pace with the election timeout, whatever it is: at rest nobody is elected.
+func TestLeadersStayAtRest(t *testing.T) {
+	for _, election := range []time.Duration{electionLeast, 100 * time.Millisecond, time.Second, 10 * time.Second} {
+		t.Run(election.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newVirtualCluster(t, 3)
+				defer c.stop()
+				for i := range c.configs {
+					c.stops[i]()
+					c.configs[i].Timing.Election = election
+					c.run(i)
+				}
+				synctest.Wait()
+				ctx, cancel := context.WithTimeout(t.Context(), 100*election+10*time.Second)
+				defer cancel()
+				c.bootstrap(ctx, 1)
+				c.set(ctx, "k")
+				time.Sleep(30 * election) // virtual: the preferred leader takes over
+				group := c.nodes[0].membership.Load().host.Groups()[0]
+				before := group.Status().Term
+				time.Sleep(100 * election)
+				if after := group.Status().Term; after != before {
+					t.Errorf("from term %d to %d", before, after)
+				}
+			})
+		})
+	}
+}
+
 // The disks of two nodes are not mounted when they start, so that a shard has lost its majority, while the cluster's own state has one. They are
 // not taken back in another life: with their disks they are what they were.
 func TestMissingDisksAreWaitedFor(t *testing.T) {

@@ -53,3 +53,13 @@ func (a *agreement) upTo(from shard.ReplicaID, term uint64) uint64 {
 	}
 	return a.index
 }
+
+// in is upTo for whoever leads in a term.
+func (a *agreement) in(term uint64) uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if term != a.term {
+		return 0
+	}
+	return a.index
+}

@@ -147,6 +147,7 @@ func (f *Facade) replyToHeartbeat(replies *ostrakapb.HeartbeatReplies, row uint3
 		replies.Row = append(replies.Row, row)
 		replies.Term = append(replies.Term, r.Term)
 		replies.Success = append(replies.Success, r.Success)
+		replies.Agreed = append(replies.Agreed, f.agreed.in(r.Term))
 		replies.PromiseMs = f.promiseMillis()
 	}
 }

@@ -48,6 +48,9 @@ type Config struct {
 	// same node; answers wait that long at most. Default 100 ms. More means fewer messages on an idle cluster, and leaders that
 	// notice lost contact later by this: it should be at most a tenth of the election timeout.
 	HeartbeatGather time.Duration
+	// HeartbeatEvery is the time between two ticks, at which the heartbeats of all groups leave together: see pace.go. It should be over raft's
+	// longest pause between two, and below half of the election timeout. Default 0: they leave at raft's pace.
+	HeartbeatEvery time.Duration
 	// AppendTimeout bounds an append with content, the wait for a link that is down included. Default 10 s: raft doubles
 	// its pause with every failed append, up to ten seconds, so a follower that returns after an outage is served
 	// sooner if few appends failed. It must be longer than the log's own limit for a hung disk.
@@ -123,7 +126,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("transport: Config.HeartbeatGather %s is not below VoteTimeout %s", c.HeartbeatGather, c.VoteTimeout)
 	case c.Promise < 0 || c.Withhold < 0 || max(c.Promise, c.Withhold) >= c.VoteTimeout:
 		return c, fmt.Errorf("transport: Config.Promise %s and Withhold %s are not within [0, VoteTimeout %s)", c.Promise, c.Withhold, c.VoteTimeout)
-	case min(c.AppendTimeout, c.VoteTimeout, c.SnapshotProgressTimeout, c.DialTimeout, c.RedialMax, c.Pulse) < 0 || c.QueueMessagesMax < 0:
+	case min(c.HeartbeatEvery, c.AppendTimeout, c.VoteTimeout, c.SnapshotProgressTimeout, c.DialTimeout, c.RedialMax, c.Pulse) < 0 || c.QueueMessagesMax < 0:
 		return c, errors.New("transport: Config has a negative duration or bound")
 	}
 	return c, nil

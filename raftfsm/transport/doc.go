@@ -18,9 +18,9 @@
 //
 // # What is done to raft's messages
 //
-//   - Heartbeats (appends that say nothing but "I lead") wait up to Config.HeartbeatGather for others to the same node,
+//   - Heartbeats (appends that say nothing but "I lead") wait for others to the same node (pace.go),
 //     travel as columns of numbers (heartbeat.go), and go into the inbox like everything else: raft's heartbeat fast path can
-//     lose data (raft#695). Appends without entries to a replica at rest travel with them.
+//     lose data (raft#695). Appends without entries to a replica at rest travel with them, where they say anything new.
 //   - raft's pipelining is off (raft#612): a leader's entries are sent ahead instead (ahead.go). PreVote is there.
 //   - A batch of entries is cut at Config.FrameBytesMax; raft has no such limit (Facade.load).
 //   - The receiving end lowers a commit index to what the message itself vouches for (lowerCommit). Heartbeats tell one too,

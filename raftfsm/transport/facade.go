@@ -213,12 +213,15 @@ func (f *Facade) AppendEntries(_ raft.ServerID, target raft.ServerAddress, args 
 // append sends an append that is no heartbeat, unless it was sent ahead, and waits for the answer.
 func (f *Facade) append(address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	opts := callOptions{timeout: f.t.cfg.AppendTimeout, ordered: true, patient: true, insistent: true, entries: len(args.Entries)}
-	if len(args.Entries) == 0 {
-		return f.call(address, args, resp, opts)
-	}
 	to, err := f.target(address)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case f.saysNothingNew(to, args):
+		*resp = raft.AppendEntriesResponse{Term: args.Term, LastLog: args.PrevLogEntry, Success: true}
+		return nil
+	case len(args.Entries) == 0:
+		return f.call(address, args, resp, opts)
 	}
 	if sent := f.claim(to, args); sent != nil {
 		err = f.collectAhead(to, sent, args, resp)

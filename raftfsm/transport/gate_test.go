@@ -19,9 +19,9 @@ type gated struct {
 	leaderGate, diskGate *fakeGate // diskGate: the follower's
 }
 
-func newGated(t *testing.T) *gated {
+func newGated(t *testing.T, adjust ...func(*Config)) *gated {
 	net := newNetwork(t)
-	g := &gated{t: t, n1: net.node("n1"), n2: net.node("n2"), leaderGate: &fakeGate{}, diskGate: &fakeGate{}}
+	g := &gated{t: t, n1: net.node("n1", adjust...), n2: net.node("n2", adjust...), leaderGate: &fakeGate{}, diskGate: &fakeGate{}}
 	g.leader = g.n1.openGated(7, 1, g.leaderGate)
 	g.follower = g.n2.openGated(7, 2, g.diskGate)
 	appendAll(t, g.follower, g.diskGate)

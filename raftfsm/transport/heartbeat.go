@@ -2,6 +2,7 @@ package transport
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -10,8 +11,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Heartbeats are most of what an idle cluster sends: each leader beats each of its followers six times a second. Those to
-// one node gather for Config.HeartbeatGather into a round, which is a few columns of numbers in a frame, and are answered
+// Heartbeats are most of what an idle cluster sends: each leader beats each of its followers twice a second. Those to
+// one node gather, by a tick (pace.go) or for Config.HeartbeatGather, into a round, which is a few columns of numbers in a frame, and are answered
 // in one frame once all are:
 //
 //	raft's heartbeat goroutines                                          raft's main loops
@@ -31,6 +32,7 @@ const roundRowsMax = 4096
 // rounds are the heartbeats that one node is sent. Its dialed's mu guards it.
 type rounds struct {
 	last      uint64
+	held      []heartbeat       // wait for the next tick; one for each replica that is led from here
 	gathering *round            // waits for a frame; nil: none does
 	sent      map[uint64]*round // those that somebody waits for, the gathering one among them
 }
@@ -38,32 +40,38 @@ type rounds struct {
 // round is the heartbeats of one frame.
 type round struct {
 	rows    *ostrakapb.Heartbeats // not changed once it left
-	waiting []beating             // by row
+	waiting []heartbeat           // by row
 	left    int                   // of waiting
 	expiry  *time.Timer           // Config.VoteTimeout after the first one
 }
 
-// beating is who waits for the answer to a heartbeat; the zero value: nobody any more.
-type beating struct {
-	facade *Facade
-	answer chan<- beatAnswer // has room
+// heartbeat is one whose answer somebody waits for; the zero value: nobody any more.
+type heartbeat struct {
+	facade   *Facade
+	to       shard.ReplicaID
+	term     uint64
+	protocol raft.ProtocolVersion
+	answer   chan<- beatAnswer // has room
+	// gathered is when it was put into its round, which is before it left.
+	gathered time.Time
 }
 
 type beatAnswer struct {
+	sent    time.Time // see heartbeat.gathered
 	term    uint64
 	success bool
+	agreed  uint64
 	promise uint32 // in milliseconds
 	err     error
 }
 
-// beat sends a heartbeat and waits for the answer: no longer than Config.VoteTimeout, and not at all once the Facade is
+// beat sends a heartbeat and waits for the answer: no longer than Config.VoteTimeout after its tick, and not at all once the Facade is
 // closed. Of the answer, raft's heartbeat goroutine looks at Success only; LastLog is not carried.
 func (f *Facade) beat(address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	to, err := f.target(address)
 	if err != nil {
 		return err
 	}
-	began := time.Now()
 	d := to.peer.link.up()
 	if d == nil {
 		patience := time.NewTimer(f.t.cfg.VoteTimeout)
@@ -74,36 +82,53 @@ func (f *Facade) beat(address raft.ServerAddress, args *raft.AppendEntriesReques
 	}
 	f.leads(args.Term)
 	answer := f.t.beats.get()
-	if err := d.addHeartbeat(f, to.replica, args, answer); err != nil {
+	wait := f.untilTick(to, args.Term)
+	if err := d.addHeartbeat(heartbeat{facade: f, to: to.replica, term: args.Term, protocol: args.ProtocolVersion, answer: answer}, wait); err != nil {
 		f.t.beats.put(answer)
 		return err
 	}
-	d.pipe.outbox.join(true)
+	if wait <= 0 {
+		d.pipe.outbox.join(true)
+	}
 	a := <-answer // always comes: see addHeartbeat
 	f.t.beats.put(answer)
+	to.beat.note(args.Term, a)
 	if a.err != nil {
 		return a.err
 	}
 	if a.success {
-		f.back(to.replica, a.term, began, a.promise)
+		f.back(to.replica, a.term, a.sent, a.promise)
 	}
 	*resp = raft.AppendEntriesResponse{Term: a.term, Success: a.success}
 	return nil
 }
 
-// addHeartbeat puts a heartbeat into the gathering round. Exactly one answer comes: of the peer, when the round expires,
+// addHeartbeat puts a heartbeat into the gathering round, now or after a wait. Exactly one answer comes: of the peer, when the round expires,
 // from Close of the Facade, or when the pipe ends. A select over all of these for each heartbeat costs more than the rest.
-func (d *dialed) addHeartbeat(f *Facade, to shard.ReplicaID, args *raft.AppendEntriesRequest, answer chan<- beatAnswer) error {
+func (d *dialed) addHeartbeat(h heartbeat, wait time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case d.ended != nil:
 		return d.ended
-	case f.ctx.Err() != nil: // Close looks for its heartbeats afterwards
+	case h.facade.ctx.Err() != nil: // Close looks for its heartbeats afterwards
 		return ErrClosed
+	case wait > 0:
+		d.holdLocked(h, wait)
+		return nil
 	}
+	return d.gatherLocked(h)
+}
+
+// gatherLocked makes a row of a heartbeat.
+func (d *dialed) gatherLocked(h heartbeat) error {
+	f := h.facade
+	if f.gate.Stalled() {
+		return ErrDiskStalled
+	}
+	h.gathered = time.Now()
 	commit := f.commitIndex()
-	if err := f.history.checkTerm(args.Term); err != nil { // after the index: it is of this term's log
+	if err := f.history.checkTerm(h.term); err != nil { // after the index: it is of this term's log
 		return err
 	}
 	g := d.rounds.gathering
@@ -120,11 +145,11 @@ func (d *dialed) addHeartbeat(f *Facade, to shard.ReplicaID, args *raft.AppendEn
 	}
 	g.rows.Group = append(g.rows.Group, uint32(f.group))
 	g.rows.FromReplica = append(g.rows.FromReplica, uint64(f.replica))
-	g.rows.ToReplica = append(g.rows.ToReplica, uint64(to))
-	g.rows.Term = append(g.rows.Term, args.Term)
-	g.rows.Protocol = append(g.rows.Protocol, uint32(args.ProtocolVersion))
+	g.rows.ToReplica = append(g.rows.ToReplica, uint64(h.to))
+	g.rows.Term = append(g.rows.Term, h.term)
+	g.rows.Protocol = append(g.rows.Protocol, uint32(h.protocol))
 	g.rows.Commit = append(g.rows.Commit, commit)
-	g.waiting = append(g.waiting, beating{f, answer})
+	g.waiting = append(g.waiting, h)
 	g.left++
 	return nil
 }
@@ -135,8 +160,9 @@ func (r *rounds) answer(g *round, row int, a beatAnswer) {
 	if w.facade == nil {
 		return
 	}
+	a.sent = w.gathered
 	w.answer <- a
-	*w = beating{}
+	*w = heartbeat{}
 	g.left--
 	if g.left > 0 {
 		return
@@ -148,10 +174,17 @@ func (r *rounds) answer(g *round, row int, a beatAnswer) {
 	}
 }
 
-// endHeartbeats ends the waiting for those that match.
+// endHeartbeats ends the waiting for those that match. The round of one that is held is nil.
 func (d *dialed) endHeartbeats(err error, match func(*round, *Facade) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.rounds.held = slices.DeleteFunc(d.rounds.held, func(h heartbeat) bool {
+		ends := match(nil, h.facade)
+		if ends {
+			h.answer <- beatAnswer{err: err}
+		}
+		return ends
+	})
 	for _, g := range d.rounds.sent {
 		for row, w := range g.waiting {
 			if w.facade != nil && match(g, w.facade) {
@@ -172,16 +205,21 @@ func (d *dialed) end(err error) {
 // settleHeartbeats hands the answers to some heartbeats of a round to who waits for them. mu is held.
 func (d *dialed) settleHeartbeats(replies *ostrakapb.HeartbeatReplies) error {
 	n := len(replies.Row)
-	if len(replies.Term) != n || len(replies.Success) != n {
-		return fmt.Errorf("%w: answers to heartbeats in columns of %d, %d and %d rows", ErrMalformed, n, len(replies.Term), len(replies.Success))
+	if len(replies.Term) != n || len(replies.Success) != n || len(replies.Agreed) != n && len(replies.Agreed) != 0 {
+		return fmt.Errorf("%w: answers to heartbeats in columns of %d, %d, %d and %d rows", ErrMalformed,
+			n, len(replies.Term), len(replies.Success), len(replies.Agreed))
 	}
 	g := d.rounds.sent[replies.Round]
 	if g == nil {
 		return nil // nobody waits for it any more
 	}
 	for i, row := range replies.Row {
+		a := beatAnswer{term: replies.Term[i], success: replies.Success[i], promise: replies.PromiseMs}
+		if len(replies.Agreed) > 0 {
+			a.agreed = replies.Agreed[i]
+		}
 		if int(row) < len(g.waiting) {
-			d.rounds.answer(g, int(row), beatAnswer{term: replies.Term[i], success: replies.Success[i], promise: replies.PromiseMs})
+			d.rounds.answer(g, int(row), a)
 		}
 	}
 	for _, refused := range replies.Refused {

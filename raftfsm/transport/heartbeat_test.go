@@ -21,9 +21,9 @@ type many struct {
 	leaders, followers []*Facade
 }
 
-func newMany(t *testing.T, groups int) *many {
+func newMany(t *testing.T, groups int, adjust ...func(*Config)) *many {
 	net := newNetwork(t)
-	m := &many{t: t, n1: net.node("n1"), n2: net.node("n2")}
+	m := &many{t: t, n1: net.node("n1", adjust...), n2: net.node("n2", adjust...)}
 	for g := range shard.ID(groups) {
 		m.leaders = append(m.leaders, m.n1.open(g, 1))
 		m.followers = append(m.followers, m.n2.open(g, 2))
@@ -188,8 +188,9 @@ func TestMalformedHeartbeats(t *testing.T) {
 	}
 	d := newDialed(&pipe{t: &Transport{}, peer: &peer{}, outbox: &outbox{}})
 	for name, m := range map[string]*ostrakapb.HeartbeatReplies{
-		"short": {Round: 1, Row: []uint32{0}, Term: []uint64{1}},
-		"long":  {Round: 1, Term: []uint64{1}, Success: []bool{true}},
+		"short":          {Round: 1, Row: []uint32{0}, Term: []uint64{1}},
+		"long":           {Round: 1, Term: []uint64{1}, Success: []bool{true}},
+		"agreed in part": {Round: 1, Row: []uint32{0, 1}, Term: []uint64{1, 1}, Success: []bool{true, true}, Agreed: []uint64{1}},
 	} {
 		if err := d.settle(&ostrakapb.Frame{HeartbeatReplies: []*ostrakapb.HeartbeatReplies{m}}); !errors.Is(err, ErrMalformed) {
 			t.Errorf("answer %s: %v, want %v", name, err, ErrMalformed)
@@ -202,7 +203,7 @@ func TestMalformedHeartbeats(t *testing.T) {
 	stranger := &ostrakapb.HeartbeatReplies{Round: 1, Row: []uint32{9, 1 << 31}, Term: []uint64{1, 1}, Success: []bool{true, true},
 		Refused: []*ostrakapb.HeartbeatRefusal{nil, {Row: 77}}}
 	answer := make(chan beatAnswer, 1)
-	if err := link.link.up().addHeartbeat(leader, 2, &raft.AppendEntriesRequest{Term: 2}, answer); err != nil {
+	if err := link.link.up().addHeartbeat(heartbeat{facade: leader, to: 2, term: 2, answer: answer}, 0); err != nil {
 		t.Fatal(err)
 	}
 	for _, round := range []uint64{1, 2} {
@@ -280,7 +281,7 @@ func TestRoundIsBounded(t *testing.T) {
 		d := p.link.up()
 		answers := make(chan beatAnswer, roundRowsMax)
 		for range roundRowsMax {
-			if err := d.addHeartbeat(leader, 99, &raft.AppendEntriesRequest{Term: 2}, answers); err != nil {
+			if err := d.addHeartbeat(heartbeat{facade: leader, to: 99, term: 2, answer: answers}, 0); err != nil {
 				t.Fatal(err)
 			}
 		}

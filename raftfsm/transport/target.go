@@ -17,6 +17,7 @@ type target struct {
 	// entriesAt is when the last append with entries began, in nanoseconds since the Transport did.
 	entriesAt atomic.Int64
 	ahead     ahead
+	beat      lastBeat
 }
 
 // targets are as many as raft's configurations name while the Facade lives.
