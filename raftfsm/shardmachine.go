@@ -249,7 +249,7 @@ func warm(s *store.Store, ops []sessionOp, places *[store.WarmMax]store.Place) {
 		places[i] = store.Place{Slot: uint16(shard.SlotOf(key)), Key: key}
 	}
 	if len(ops) > 1 {
-		s.Warm(places[:len(ops)])
+		s.WarmForWrites(places[:len(ops)])
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // Apply carries out one op on a key of slot. A write steps the version counter by one and gives the key that
@@ -20,11 +21,12 @@ func (s *Store) Apply(slot uint16, op *Op) Result {
 	if t == nil {
 		return Result{Status: StatusNotOwned}
 	}
+	prefetch.Value(t.tableState) // where the write is counted, in the end
 	hash := s.index.Hash(op.Key)
 	var held record // it may have expired
 	var current *record
 	if ref := s.index.Find(&t.keys, hash, op.Key); ref != 0 {
-		held = s.items.record(ref)
+		s.items.read(ref, &held)
 		if !over(s.endOfLocked(&held), s.time) {
 			current = &held
 		}
@@ -45,7 +47,7 @@ func (s *Store) Apply(slot uint16, op *Op) Result {
 		if s.history != nil {
 			s.note(&next, o.tail, current, LastIndex)
 		}
-		s.write(t, hash, &held, next, o.tail)
+		s.write(t, hash, &held, &next, o.tail)
 		result.Version = s.version
 	case effectRemove:
 		if s.due = s.due[:0]; t.attached > 0 {

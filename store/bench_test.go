@@ -337,7 +337,7 @@ func BenchmarkGetBesideWrites(b *testing.B) {
 // BenchmarkOverwriteBatch is BenchmarkOverwrite as a replica does it for the writes of an entry. An op is one write.
 func BenchmarkOverwriteBatch(b *testing.B) {
 	op := store.Op{Kind: store.OpSet, Value: make([]byte, benchValueBytes)}
-	forBatches(b, func(s *store.Store, p store.Place) {
+	forBatches(b, (*store.Store).WarmForWrites, func(s *store.Store, p store.Place) {
 		op.Key = p.Key
 		s.Apply(p.Slot, &op)
 	})
@@ -346,10 +346,10 @@ func BenchmarkOverwriteBatch(b *testing.B) {
 // BenchmarkGetBatch is BenchmarkGet as a node does it for reads that come together.
 func BenchmarkGetBatch(b *testing.B) {
 	dst := make([]byte, 0, benchValueBytes)
-	forBatches(b, func(s *store.Store, p store.Place) { s.Get(p.Slot, p.Key, dst) })
+	forBatches(b, (*store.Store).Warm, func(s *store.Store, p store.Place) { s.Get(p.Slot, p.Key, dst) })
 }
 
-func forBatches(b *testing.B, do func(*store.Store, store.Place)) {
+func forBatches(b *testing.B, warm func(*store.Store, []store.Place), do func(*store.Store, store.Place)) {
 	for _, batch := range []int{1, 2, 4, 32} {
 		b.Run(fmt.Sprint("batch=", batch), func(b *testing.B) {
 			forSizes(b, func(b *testing.B, keys int) {
@@ -364,7 +364,7 @@ func forBatches(b *testing.B, do func(*store.Store, store.Place)) {
 						i++
 					}
 					if batch > 1 {
-						s.Warm(places[:batch])
+						warm(s, places[:batch])
 					}
 					for _, p := range places[:batch] {
 						do(s, p)

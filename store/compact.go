@@ -14,6 +14,9 @@ const movesMax = 16
 
 // compactLocked does one slice, and reports whether more may be left to do.
 func (s *Store) compactLocked() (more bool) {
+	if !s.items.cells.Fragmented() && !s.index.Fragmented() && !s.byKey.Fragmented() && !s.deadlines.Fragmented() {
+		return false // after most writes
+	}
 	for moves := s.movesLocked(); moves > 0; moves-- {
 		if !s.moveItemLocked() && !s.index.Compact(owners{s}) && !s.byKey.Compact() && !s.deadlines.Compact() {
 			return false

@@ -5,10 +5,10 @@ import (
 	"cmp"
 	"math"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // Victim is a key that may be deleted for room, as it was when it was found: who deletes it names the version, so that a key that was
@@ -71,17 +71,16 @@ func (s *Store) Coldest(samples, limit int) []Victim {
 // meet adds up to n items at random.
 func (s *Store) meet(met []coldItem, n int) []coldItem {
 	var refs [victimsPerLook]arena.Ref
-	found, touched := 0, byte(0)
+	found := 0
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for range n {
 		if ref := s.items.cells.Any(rand.Uint64()); ref != 0 {
 			refs[found] = ref
 			found++
-			touched ^= s.items.cells.Bytes(ref)[0]
+			prefetch.Bytes(s.items.cells.Bytes(ref)[:1])
 		}
 	}
-	runtime.KeepAlive(touched)
 	for _, ref := range refs[:found] {
 		r := s.items.record(ref)
 		t := s.tables.of(r.slot)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // ChangeKind says what a change did to its key. The numbers stand in nothing that lasts.
@@ -191,6 +192,7 @@ func (h *History) stage(c *Change, tail []byte) {
 	}
 	c.encode(h.into.bytes[h.used:h.used:h.used+size], size, tail)
 	h.used += size
+	prefetch.Bytes(h.into.bytes[min(h.used+size, len(h.into.bytes)):]) // for a later one: the store's lock waits until all that was written has arrived
 	h.staged += uint64(size)
 	h.last = c.Position
 }

@@ -128,11 +128,7 @@ func (r *record) appendHeader(b []byte, flags byte, length int) []byte {
 	default:
 		b = append(b, byte(length))
 	}
-	version := r.version
-	for range flags&7 + 1 {
-		b = append(b, byte(version))
-		version >>= 8
-	}
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.version))[:len(b)+int(flags&7)+1]
 	b = binary.BigEndian.AppendUint16(b, r.slot)
 	if flags&flagExpires != 0 {
 		b = binary.BigEndian.AppendUint64(b, uint64(r.expiresAt))
@@ -178,18 +174,21 @@ func versionOf(cell []byte) Version {
 	if flags&flagExpires != 0 {
 		at -= 8
 	}
-	var version Version
-	for n := int(flags & 7); n >= 0; n-- {
-		at--
-		version = version<<8 | Version(cell[at])
-	}
-	return version
+	// Its first four bytes and its last four, which overlap unless it has eight.
+	more := int(flags&7) - 3
+	return Version(binary.LittleEndian.Uint32(cell[at-4-more:])) | Version(binary.LittleEndian.Uint32(cell[at-4:]))<<(8*more&63)
 }
 
 // decodeItem returns the item in a cell, without a value that is large.
-func decodeItem(cell []byte) record {
+func decodeItem(cell []byte) (r record) {
+	r.decode(cell)
+	return r
+}
+
+// decode is decodeItem into a record that is zero.
+func (r *record) decode(cell []byte) {
 	flags := cell[0]
-	r := record{key: keyOf(cell), version: versionOf(cell)}
+	r.key, r.version = keyOf(cell), versionOf(cell)
 	at := int(headerBytes[flags&0x7f])
 	end := at + len(r.key)
 	if flags&flagExpires != 0 {
@@ -213,5 +212,4 @@ func decodeItem(cell []byte) record {
 		at := end + len(r.value) + leaseLengthBytes
 		r.lease = cell[at : at+int(binary.LittleEndian.Uint16(cell[at-leaseLengthBytes:]))]
 	}
-	return r
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // items are the cells that hold a store's items, and the values too large to lie in one.
@@ -15,7 +16,17 @@ type items struct {
 	largeBytes int64
 }
 
-// Key implements hashindex.Keys and order.Keys.
+// wholeItems are the keys of the index by hash. Whoever looks there wants the rest of the item next, which is fetched together with its key.
+type wholeItems struct{ *items }
+
+// Key implements hashindex.Keys.
+func (m wholeItems) Key(ref arena.Ref) []byte {
+	cell := m.cells.Bytes(ref)
+	prefetch.Bytes(cell)
+	return keyOf(cell)
+}
+
+// Key implements order.Keys.
 func (m *items) Key(ref arena.Ref) []byte { return keyOf(m.cells.Bytes(ref)) }
 
 func (m *items) dueKey(ref arena.Ref) []byte { return dueKeyOf(m.cells.Bytes(ref)) }
@@ -27,11 +38,16 @@ type dueKeys struct{ *items }
 func (m dueKeys) Key(ref arena.Ref) []byte { return m.dueKey(ref) }
 
 // record returns an item in use.
-func (m *items) record(ref arena.Ref) record {
-	r := decodeItem(m.cells.Bytes(ref))
-	r.ref = ref
-	m.load(&r)
+func (m *items) record(ref arena.Ref) (r record) {
+	m.read(ref, &r)
 	return r
+}
+
+// read is record for who has room for one, which is zero: to copy it takes as long as to decode it.
+func (m *items) read(ref arena.Ref, r *record) {
+	r.decode(m.cells.Bytes(ref))
+	r.ref = ref
+	m.load(r)
 }
 
 // bytes is what an item takes, with a value that is large.

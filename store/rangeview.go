@@ -290,9 +290,7 @@ func (v *RangeView) readSlice(l *scanSlice, q scanRange) {
 	}
 	s.byKey.Ascend(from, func(refs []arena.Ref) bool {
 		for i, ref := range refs {
-			if i%touchTogether == 0 {
-				l.touched ^= touchAll(refs[i:min(i+touchTogether, len(refs))], s.items.cells.Reader())
-			}
+			prefetchAhead(s.items.cells.Reader(), refs, i)
 			r := decodeItem(s.items.cells.Bytes(ref))
 			if !q.endless && bytes.Compare(r.key, q.to) >= 0 {
 				return false

@@ -56,7 +56,7 @@ func (s *Store) lookUpLocked(t *table, hash uint64, key []byte, r *record) Prese
 	if ref == 0 {
 		return Absent
 	}
-	*r = s.items.record(ref)
+	s.items.read(ref, r)
 	if r.expiresAt = s.endOfLocked(r); over(r.expiresAt, s.time) {
 		return Expired
 	}

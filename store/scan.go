@@ -77,8 +77,6 @@ type scanSlice struct {
 	found  []scanned
 	resume []byte // where the range goes on, if more
 	more   bool
-
-	touched byte // see touch
 }
 
 type scanned struct {
@@ -131,12 +129,10 @@ func (s *Store) readSlice(l *scanSlice, q scanRange) {
 	defer s.mu.RUnlock()
 	from := q.from // may be l.resume
 	l.clear()
-	looked, touched := 0, byte(0)
+	looked := 0
 	s.byKey.Ascend(from, func(refs []arena.Ref) bool {
 		for i, ref := range refs {
-			if i%touchTogether == 0 {
-				touched ^= touchAll(refs[i:min(i+touchTogether, i+q.sliceKeys-looked+1, len(refs))], s.items.cells.Reader())
-			}
+			prefetchAhead(s.items.cells.Reader(), refs[:min(i+q.sliceKeys-looked+1, len(refs))], i)
 			r := decodeItem(s.items.cells.Bytes(ref))
 			if !q.endless && bytes.Compare(r.key, q.to) >= 0 {
 				return false
@@ -153,7 +149,6 @@ func (s *Store) readSlice(l *scanSlice, q scanRange) {
 		}
 		return true
 	})
-	l.touched = touched
 }
 
 // successor returns the smallest key greater than key.

@@ -25,17 +25,18 @@ const slotsPerPage = 128
 
 // of returns a slot's table; nil: there is none.
 func (s *tableSet) of(slot uint16) *table {
-	if slot >= SlotCount {
-		return nil
-	}
-	page := s[slot/slotsPerPage]
-	if page == nil {
-		return nil
-	}
-	if t := &page[slot%slotsPerPage]; t.tableState != nil {
+	if t := s.place(slot); t != nil && t.tableState != nil {
 		return t
 	}
 	return nil
+}
+
+// place returns where a slot's table would lie, without a look at it; nil: nowhere.
+func (s *tableSet) place(slot uint16) *table {
+	if slot >= SlotCount || s[slot/slotsPerPage] == nil {
+		return nil
+	}
+	return &s[slot/slotsPerPage][slot%slotsPerPage]
 }
 
 // add gives a slot an empty table.

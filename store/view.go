@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"maps"
-	"runtime"
 	"slices"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
@@ -150,12 +149,8 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 	refs = v.sift(refs, cells)
 	v.sorting = sortByKey(refs, cells, v.sorting)
 	var before arena.Ref
-	touched := byte(0)
-	defer func() { runtime.KeepAlive(touched) }()
 	for i, ref := range refs {
-		if i%touchTogether == 0 {
-			touched ^= touchAll(refs[i:min(i+touchTogether, len(refs))], cells)
-		}
+		prefetchAhead(cells, refs, i)
 		if ref == before {
 			continue // seen twice: an index's blocks may change between slices
 		}
@@ -174,20 +169,15 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 }
 
 // sift drops the references of items that are newer than the view. They need not be kept any more: a large slot takes long, and a key in it may be written
-// a million times meanwhile. Items are looked at for the first time here: see Store.Warm.
+// a million times meanwhile.
 func (v *View) sift(refs []arena.Ref, cells arena.Reader) []arena.Ref {
-	kept, touched := refs[:0], byte(0)
-	for next := range slices.Chunk(refs, WarmMax) {
-		for _, ref := range next {
-			touched ^= cells.Bytes(ref)[0]
-		}
-		for _, ref := range next {
-			if versionOf(cells.Bytes(ref)) <= v.version {
-				kept = append(kept, ref)
-			}
+	kept := refs[:0]
+	for i, ref := range refs {
+		prefetchAhead(cells, refs, i)
+		if versionOf(cells.Bytes(ref)) <= v.version {
+			kept = append(kept, ref)
 		}
 	}
-	runtime.KeepAlive(touched)
 	v.store.mu.Lock()
 	v.sifted = true
 	v.store.mu.Unlock()
@@ -290,12 +280,8 @@ func (v *View) releaseLocked(slot uint16, limit int) (more bool) {
 	kept := v.kept[slot]
 	rest := max(len(kept)-limit, 0)
 	older := max(slices.Index(s.views, v), 0)
-	touched := byte(0)
-	for _, ref := range kept[rest:] {
-		touched ^= s.items.cells.Bytes(ref)[0]
-	}
-	runtime.KeepAlive(touched)
-	for _, ref := range kept[rest:] {
+	for i, ref := range kept[rest:] {
+		prefetchAhead(s.items.cells.Reader(), kept[rest:], i)
 		r := decodeItem(s.items.cells.Bytes(ref))
 		r.ref = ref
 		s.viewsKept -= s.items.bytes(&r)

@@ -1,10 +1,9 @@
 package store
 
 import (
-	"runtime"
-
 	"github.com/ostraka-db/ostraka/store/internal/arena"
 	"github.com/ostraka-db/ostraka/store/internal/hashindex"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // WarmMax is how many keys Warm takes at a time: enough to hide the memory's latency, few enough to stay in the first cache.
@@ -16,69 +15,59 @@ type Place struct {
 	Key  []byte
 }
 
-// Warm reads, of up to WarmMax keys, what operations on them will look at, and changes nothing.
+// Warm fetches, of up to WarmMax keys, what reads of them will look at, and changes nothing.
 //
 // An operation on a large store waits for memory three times in a row: for the slot's table, a bucket of the index, and the item, each
-// of which says where the next one lies. Operations one after another wait for all of it; of many keys, the processor fetches each of
-// the three at the same time, as long as little lies between the reads. Hence the loops that do nothing else.
+// of which says where the next one lies. Operations one after another wait for all of it; here each of the three is asked for
+// of all keys before the first is looked at, and the items come while the operations begin.
 //
 // From any goroutine. It pays from two keys on; what changes before the operations come is looked up by them as ever.
-func (s *Store) Warm(places []Place) {
+func (s *Store) Warm(places []Place) { s.warm(places, false) }
+
+// WarmForWrites is Warm for keys that are about to be written, which is counted with their slots.
+func (s *Store) WarmForWrites(places []Place) { s.warm(places, true) }
+
+func (s *Store) warm(places []Place, writes bool) {
 	var (
-		tables  [WarmMax]*table
 		hashes  [WarmMax]uint64
 		buckets [WarmMax]*hashindex.Bucket
-		cells   [WarmMax][]byte
-		n       int
-		sum     uint64
 	)
+	places = places[:min(len(places), WarmMax)]
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, p := range places[:min(len(places), WarmMax)] {
+	for i, p := range places {
+		prefetch.Value(s.tables.place(p.Slot))
+		hashes[i] = s.index.Hash(p.Key)
+	}
+	for i, p := range places {
 		if t := s.tables.of(p.Slot); t != nil {
-			tables[n], hashes[n] = t, s.index.Hash(p.Key)
-			n++
+			buckets[i] = s.index.Home(&t.keys, hashes[i])
+			prefetch.Value(buckets[i])
+			if writes {
+				prefetch.Value(t.tableState)
+			}
 		}
 	}
-	for _, t := range tables[:n] { // one field of each of its state's lines
-		sum ^= uint64(t.stats.Keys) ^ t.use.writes
-	}
-	for i, t := range tables[:n] {
-		buckets[i] = s.index.Home(&t.keys, hashes[i])
-	}
-	for _, b := range buckets[:n] {
-		sum ^= uint64(b[0])
-	}
-	n, found := 0, buckets[:n]
-	for i, b := range found {
+	for i, b := range buckets[:len(places)] {
+		if b == nil {
+			continue
+		}
 		if ref := b.Likely(hashes[i]); ref != 0 {
-			cells[n] = s.items.cells.Bytes(ref)
-			n++
+			prefetch.Bytes(s.items.cells.Bytes(ref))
 		}
 	}
-	for _, c := range cells[:n] {
-		sum ^= uint64(touch(c))
-	}
-	runtime.KeepAlive(sum) // or the compiler would leave the reads out
 }
 
-// touchTogether is how many items scans fetch into the processor's cache at a time.
-const touchTogether = 16
+// itemsAhead is how many items are on their way from memory while one is looked at.
+const itemsAhead = 12
 
-// touchAll touches items one right after the other. Between reads that memory is waited for, the processor goes on for some three hundred instructions: about
-// as many as one item takes, so that a scan which touches the item some places ahead, at each one, waits for all of them.
-func touchAll(refs []arena.Ref, cells arena.Reader) (sum byte) {
-	for _, ref := range refs {
-		sum ^= touch(cells.Bytes(ref))
+// prefetchAhead is for who goes through items in turn, and has come to the i-th.
+func prefetchAhead(cells arena.Reader, refs []arena.Ref, i int) {
+	next := i + itemsAhead
+	if i == 0 {
+		next = 0
 	}
-	return sum
-}
-
-// touch reads a byte of each cache line of a small cell, and of the first ones of a larger cell; the processor itself helps whoever goes
-// through more of it in a row. It returns something only so that this is not optimised away.
-func touch(cell []byte) (sum byte) {
-	for i := 0; i < len(cell) && i < 256; i += 64 {
-		sum ^= cell[i]
+	for ; next <= i+itemsAhead && next < len(refs); next++ {
+		prefetch.Bytes(cells.Bytes(refs[next]))
 	}
-	return sum ^ cell[min(len(cell), 256)-1]
 }

@@ -23,6 +23,7 @@ func TestWarm(t *testing.T) {
 	places = append(places, store.Place{Slot: 1}, store.Place{Slot: store.SlotCount, Key: []byte("x")})
 	for from := 0; from < len(places); from += store.WarmMax {
 		s.Warm(places[from:])
+		s.WarmForWrites(places[from:])
 	}
 	if s.Stats() != stats || s.MemoryStats() != memory || s.Version() != version {
 		t.Fatal("the store is not as it was")

@@ -8,14 +8,14 @@ import (
 
 // write gives a key a new value, next.value followed by tail, and expiry time at the next version. held is the item that the table
 // has of the key, with no ref if there is none; it may be an expired one that nobody reaped yet.
-func (s *Store) write(t *table, hash uint64, held *record, next record, tail []byte) {
+func (s *Store) write(t *table, hash uint64, held, next *record, tail []byte) {
 	next.version = s.version + 1
-	item := s.compose(held, &next, tail)
+	item := s.compose(held, next, tail)
 	checksum, heldChecksum := next.checksum(), held.checksumOrZero()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version = next.version
-	s.replaceLocked(t, hash, held, &next, item, heldChecksum, checksum)
+	s.replaceLocked(t, hash, held, next, item, heldChecksum, checksum)
 	s.compactLocked()
 }
 

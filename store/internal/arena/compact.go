@@ -28,6 +28,9 @@ func (a *Arena) NextMove() (Ref, bool) {
 	return 0, false
 }
 
+// Fragmented reports whether NextMove may find one.
+func (a *Arena) Fragmented() bool { return len(a.fragmented) > 0 }
+
 // vacateAmong is how many pages are compared when one is chosen.
 const vacateAmong = 32
 

@@ -266,6 +266,9 @@ type Owners interface {
 	Table(arena.Ref) *Table
 }
 
+// Fragmented reports whether Compact may have something to do.
+func (x *Index) Fragmented() bool { return x.blocks.Fragmented() }
+
 // Compact moves one block where holes are many, and reports whether it did.
 func (x *Index) Compact(owners Owners) bool {
 	old, ok := x.blocks.NextMove()

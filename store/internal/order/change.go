@@ -307,6 +307,9 @@ func (t *Tree) Build(refs []arena.Ref) error {
 	return nil
 }
 
+// Fragmented reports whether Compact may have something to do.
+func (t *Tree) Fragmented() bool { return t.nodes.Fragmented() }
+
 // Compact moves one node where holes are many, and reports whether it did.
 func (t *Tree) Compact() bool {
 	old, ok := t.nodes.NextMove()
