@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/ostraka-db/ostraka/shard"
@@ -14,6 +15,7 @@ func BenchmarkApply(b *testing.B) {
 	for _, clients := range []int{0, 1, 8, 64} {
 		b.Run(fmt.Sprint(clients, " sessions"), func(b *testing.B) {
 			m := newShardMachine(1, &manualClock{wall: 5})
+			m.keepHistory(8 << 20)
 			var encoder entryEncoder
 			own, err := encoder.encode(&entry{Kind: entryOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
 			if err != nil {
@@ -29,7 +31,7 @@ func BenchmarkApply(b *testing.B) {
 					writes := make([]*Write, each)
 					for i := range writes {
 						n := (round*entries+e)*each + i
-						w := &Write{Op: store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016d", n*7919%10_000), Value: make([]byte, 128), ValueBytesMax: 8 << 20}}
+						w := &Write{Op: store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016d", rand.IntN(100_000)), Value: make([]byte, 128), ValueBytesMax: 8 << 20}}
 						if clients > 0 {
 							request := uint64(n/clients) + 1
 							w.Session = Session{ClientID: [16]byte{1, byte(i % clients)}, Born: 1, Request: request, Lowest: request - min(request-1, 64), Attempt: 1}

@@ -96,39 +96,38 @@ func appendBytes(b, v []byte) []byte {
 
 // fieldReader reads fields and keeps the first error; after it every field reads as zero.
 type fieldReader struct {
-	data []byte // what is left
+	data []byte
+	at   int // of what is left: <= len(data)
 	err  error
 }
 
-func (r *fieldReader) left() int { return len(r.data) }
+func (r *fieldReader) left() int { return len(r.data) - r.at }
 
 func (r *fieldReader) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
-	r.data = nil
+	r.at = len(r.data)
 }
 
 // take returns the next n bytes; nil: they aren't there.
 func (r *fieldReader) take(n int) []byte {
-	if n > len(r.data) {
+	if n > r.left() {
 		r.fail(io.ErrUnexpectedEOF)
 		return nil
 	}
-	b := r.data[:n:n]
-	r.data = r.data[n:]
-	return b
+	r.at += n
+	return r.data[r.at-n : r.at : r.at]
 }
 
 // code returns the first byte of a field; Nil, which reads as zero everywhere, after an error.
 func (r *fieldReader) code() byte {
-	if len(r.data) == 0 {
+	if r.at >= len(r.data) {
 		r.fail(io.ErrUnexpectedEOF)
 		return codeNil
 	}
-	c := r.data[0]
-	r.data = r.data[1:]
-	return c
+	r.at++
+	return r.data[r.at-1]
 }
 
 // big reads a big-endian number of 1, 2, 4 or 8 bytes.
@@ -236,8 +235,8 @@ func (r *fieldReader) bytes() []byte {
 	switch {
 	case n == 0:
 		return nil
-	case n > uint64(len(r.data)):
-		r.fail(fmt.Errorf("%d bytes claimed, %d left", n, len(r.data)))
+	case n > uint64(r.left()):
+		r.fail(fmt.Errorf("%d bytes claimed, %d left", n, r.left()))
 		return nil
 	}
 	return r.take(int(n))

@@ -60,7 +60,7 @@ func (m *shardMachine) freeze(index uint64) (frozen, error) {
 
 func (f *frozenShard) release() { f.view.Close() }
 
-// stepItems of a snapshot are written before whoever else can run goes first: some fifty microseconds' work. A goroutine that never waits keeps its processor for
+// stepItems items and slots of a snapshot are written before whoever else can run goes first: some fifty microseconds' work. A goroutine that never waits keeps its processor for
 // ten milliseconds, and each message of a write would wait as long for it.
 const stepItems = 64
 
@@ -77,8 +77,14 @@ func (f *frozenShard) persist(out io.Writer) error {
 	w.int(int64(f.view.Time()))
 	w.uint(uint64(f.view.Version()))
 	slots, items := 0, 0
+	step := func() {
+		if (slots+items)%stepItems == 0 {
+			runtime.Gosched()
+		}
+	}
 	for _, slot := range f.view.Slots() {
 		slots++
+		step()
 		w.array(2)
 		w.uint(tagSlot)
 		w.uint(uint64(slot))
@@ -88,14 +94,12 @@ func (f *frozenShard) persist(out io.Writer) error {
 				omit = false
 				return nil
 			}
-			if items++; items%stepItems == 0 {
-				runtime.Gosched()
-			}
+			items++
+			step()
 			item = appendItem(item[:0], &it)
 			_, err := buffered.Write(item)
 			return err
 		})
-		runtime.Gosched()
 		if err != nil {
 			return fmt.Errorf("writing slot %d: %w", slot, err)
 		}
