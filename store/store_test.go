@@ -44,6 +44,21 @@ func TestOwnPanicsPastTheLastSlot(t *testing.T) {
 	store.New(store.DefaultLimits()).Own(store.SlotCount)
 }
 
+// An item's version takes four to eight bytes.
+func TestVersionsOfEveryWidth(t *testing.T) {
+	s := store.New(store.DefaultLimits())
+	s.Own(1)
+	for shift := 56; shift >= 0; shift -= 4 {
+		s.RaiseVersion(0xf1e2d3c4b5a69788 >> shift)
+		for _, ttl := range []int64{0, 1000} {
+			s.Apply(1, &store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v"), TTL: ttl})
+			if value, m, _ := s.Get(1, []byte("k"), nil); string(value) != "v" || m.Version != s.Version() {
+				t.Errorf("%q at version %#x, want %#x", value, m.Version, s.Version())
+			}
+		}
+	}
+}
+
 func TestRaiseVersion(t *testing.T) {
 	s := newStore(t, store.DefaultLimits())
 	s.RaiseVersion(10)
