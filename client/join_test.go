@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -24,43 +23,92 @@ func (s *countingStream) SendMsg(m any) error {
 	return nil
 }
 
+// joinTest is a pipe whose sender runs, until the test ends. The test plays callers and node.
+type joinTest struct {
+	*countingStream
+	pipe *pipe
+}
+
+func newJoinTest(t *testing.T) joinTest {
+	s, _ := testPipe(t, 0)
+	stream := &countingStream{t: t, messages: make(chan int, 10)}
+	go s.send(t.Context(), stream)
+	return joinTest{stream, s}
+}
+
+func (j joinTest) call(write bool, n int) []*pipelineCall {
+	all := make([]*pipelineCall, n)
+	for i := range all {
+		all[i] = newPipelineCall(newSpareCalls())
+		all[i].write, all[i].deadline = write, time.Now().Add(time.Hour)
+	}
+	if ok, err := j.pipe.push(all); !ok || err != nil { // together, or the sender might take some of them first
+		j.t.Fatal(ok, err)
+	}
+	return all
+}
+
+// want has the sender do what it does now, and looks at the messages that it has sent.
+func (j joinTest) want(why string, calls ...int) {
+	j.t.Helper()
+	synctest.Wait()
+	var got []int
+	for len(j.messages) > 0 {
+		got = append(got, <-j.messages)
+	}
+	if !slices.Equal(got, calls) {
+		j.t.Fatalf("%s: messages of %d calls, want %d", why, got, calls)
+	}
+}
+
+func (j joinTest) answer(numbers ...uint64) {
+	j.t.Helper()
+	if _, err := j.pipe.settle(answers(j.t, numbers...), nil); err != nil {
+		j.t.Fatal(err)
+	}
+}
+
+// Calls wait for callers that were woken together, but not with a full message, and only once for one that never runs.
+func TestCallsWaitForAWave(t *testing.T) {
+	for write, full := range map[bool]int{false: joinFull, true: joinFullWrites} {
+		synctest.Test(t, func(t *testing.T) {
+			j := newJoinTest(t)
+			first := j.call(write, 9)
+			j.want("the first message", 9)
+			j.answer(1, 2)
+			j.pipe.wait(t.Context(), first[0])
+			j.call(write, 1)
+			j.want("one has not run yet")
+			j.pipe.wait(t.Context(), first[1])
+			j.want("all have run", 1)
+
+			j.answer(3, 4)
+			j.call(write, 1)
+			j.want("none has run")
+			time.Sleep(joinMax - 1)
+			j.answer(5, 6)
+			j.pipe.wait(t.Context(), first[2])
+			j.pipe.wait(t.Context(), first[3])
+			j.want("another wave has come")
+			time.Sleep(time.Nanosecond)
+			j.want("it has waited long enough, for both together", 1)
+			j.call(write, 1)
+			j.want("that wave was given up", 1)
+
+			j.answer(7, 8)
+			j.call(write, full-1)
+			j.want("a message that is nearly full")
+			j.call(write, 1)
+			j.want("a message that is full", full)
+		})
+	}
+}
+
 // Where many calls are on their way, reads wait for an answer to the latest message of reads, but neither for long nor for ever more.
 func TestReadsWaitToBeJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := testPipe(t, 0)
-		stream := &countingStream{t: t, messages: make(chan int, 10)}
-		ctx, cancel := context.WithCancel(t.Context())
-		over := make(chan error)
-		go func() { over <- s.send(ctx, stream) }()
-		call := func(write bool, n int) {
-			all := make([]*pipelineCall, n)
-			for i := range all {
-				all[i] = newPipelineCall(newSpareCalls())
-				all[i].write, all[i].deadline = write, time.Now().Add(time.Hour)
-			}
-			if ok, err := s.push(all); !ok || err != nil { // together, or the sender might take some of them first
-				t.Fatal(ok, err)
-			}
-		}
-		// want has the sender do what it does now, and looks at the messages that it has sent.
-		want := func(why string, calls ...int) {
-			t.Helper()
-			synctest.Wait()
-			var got []int
-			for len(stream.messages) > 0 {
-				got = append(got, <-stream.messages)
-			}
-			if !slices.Equal(got, calls) {
-				t.Fatalf("%s: messages of %d calls, want %d", why, got, calls)
-			}
-		}
-		answer := func(numbers ...uint64) {
-			t.Helper()
-			if _, err := s.settle(answers(t, numbers...), nil); err != nil {
-				t.Fatal(err)
-			}
-		}
-
+		j := newJoinTest(t)
+		call, want, answer := j.call, j.want, j.answer
 		call(false, joinFrom-1)
 		want("the first message", joinFrom-1)
 		call(false, 1)
@@ -90,7 +138,5 @@ func TestReadsWaitToBeJoined(t *testing.T) {
 		want("the latest message is not answered")
 		call(true, 1)
 		want("a write does not wait", 3)
-		cancel()
-		<-over
 	})
 }

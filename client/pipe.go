@@ -67,7 +67,7 @@ func (s *pipe) push(calls []*pipelineCall) (bool, error) {
 		return false, errPipelineFull
 	}
 	s.join.hurries = s.join.hurries || writes
-	if len(s.queue) == 0 || s.join.holds && (writes || s.fillsLocked(len(s.queue)+len(calls))) {
+	if len(s.queue) == 0 || s.join.holds && !s.waitsLocked(len(s.queue)+len(calls)) {
 		signal(s.wake)
 	}
 	if !s.watching {
@@ -202,7 +202,7 @@ func (s *pipe) end(err error) {
 func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
 	patience := time.NewTimer(joinMax)
 	defer patience.Stop()
-	for {
+	for held := false; ; {
 		over := false
 		select {
 		case <-s.wake:
@@ -214,10 +214,15 @@ func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
 		// Callers that were woken together are about to call again together: they come first, and share a message.
 		runtime.Gosched()
 		for {
-			if !over && s.joins() {
-				patience.Reset(joinMax)
+			if s.joins(over) {
+				if !held { // one reason to wait may follow another
+					patience.Reset(joinMax)
+				}
+				held = true
 				break
 			}
+			held = false
+			patience.Stop()
 			message, draining := s.next()
 			if message != nil {
 				if err := stream.SendMsg(message); err != nil {
@@ -347,6 +352,7 @@ func (s *pipe) settle(message []byte, answered []*pipelineCall) ([]*pipelineCall
 	answers := ostrakapb.ReadAnswers(message)
 	answered, err := s.settleAll(&answers, answered)
 	s.spoke()
+	s.beginWave(answered)
 	for i, c := range answered {
 		answered[i] = nil
 		c.wake()

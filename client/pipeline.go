@@ -30,7 +30,7 @@ const (
 )
 
 // pipeline carries a node's small operations over one stream. Calls that come while a message is being sent are joined
-// into the next one. It waits for more only while many are on their way: see join.go.
+// into the next one. It waits for more only while many are on their way, or about to come: see join.go.
 //
 //	caller ─► queue ─► sender (a goroutine): joins, Send ──► node
 //	  ▲                                                       │
@@ -81,6 +81,8 @@ type pipelineCall struct {
 	// done holds a token once the call has its outcome, unless it is one of a group.
 	done  chan struct{}
 	group *callGroup
+	// wave is the one with which its caller is woken; nil: none.
+	wave *wave
 
 	// Guarded by pipe.mu until the outcome is there, constant afterwards.
 	number    uint64 // 0: not sent
@@ -163,6 +165,7 @@ func newPipelineCall(spare spareCalls) *pipelineCall {
 // takeOutcome returns the outcome of a call that has one, and gives the call back where it is nobody else's.
 func (c *pipelineCall) takeOutcome() outcome {
 	o := outcome{result: c.result, err: c.err, sent: c.sent()}
+	c.wave.leave()
 	if o.err == nil && cap(c.op) <= pipelineValueBytesMax {
 		spare := c.spare
 		*c = pipelineCall{op: c.op[:0], done: c.done}
