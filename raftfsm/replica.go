@@ -198,7 +198,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	}
 	l := &life{replica: r, stores: stores, facade: facade}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.fsm = &fsm{machine: r.newMachine(), log: stores.Log, halt: r.halted, throttle: r.host.snapshotThrottle, ctx: l.ctx}
+	l.fsm = &fsm{machine: r.newMachine(), log: stores.Log, before: l.giveWay, halt: r.halted, throttle: r.host.snapshotThrottle, ctx: l.ctx}
 	l.raft, err = raft.NewRaft(r.raftConfig(), l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots, facade)
 	if err != nil {
 		l.cancel()
