@@ -139,6 +139,7 @@ func TestHeartbeatsEnd(t *testing.T) {
 					m := newMany(t, 2)
 					acceptAll(t, m.followers[1])
 					settleLinks(t, m.leaders[1], m.followers[1])
+					synctest.Wait() // the sender may yet look whether there is more, and would take it along
 					done := start(func() error { return m.leaders[0].heartbeat(m.followers[0], 2) })
 					if sent {
 						time.Sleep(2 * m.n1.cfg.HeartbeatGather)
