@@ -216,7 +216,7 @@ func (m *Map) Shard(id ID) (Shard, bool) {
 	return m.shards[i], true
 }
 
-// ShardOf is the shard that owns the slot: one table look-up. It panics unless slot < SlotCount.
+// ShardOf is the shard that owns the slot: a table look-up or two. It panics unless slot < SlotCount.
 func (m *Map) ShardOf(slot Slot) ID { return m.owner.of(slot) }
 
 // SlotsOf is the number of slots that the shard owns, 0 if the map doesn't know it.
