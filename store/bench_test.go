@@ -120,6 +120,29 @@ func BenchmarkInsert(b *testing.B) {
 	}
 }
 
+// BenchmarkFill fills an empty store as a replica does with entries of many writes.
+func BenchmarkFill(b *testing.B) {
+	forSizes(b, func(b *testing.B, keys int) {
+		op := store.Op{Kind: store.OpSet, Value: make([]byte, benchValueBytes)}
+		var room [store.WarmMax][16]byte
+		var places [store.WarmMax]store.Place
+		for b.Loop() {
+			s := fill(0, 0)
+			for i := 0; i < keys; i += len(places) {
+				for j := range places {
+					places[j] = store.Place{Slot: benchKey(room[j][:], i+j), Key: room[j][:]}
+				}
+				s.WarmForWrites(places[:])
+				for _, p := range places {
+					op.Key = p.Key
+					s.Apply(p.Slot, &op)
+				}
+			}
+		}
+		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(keys), "ns/key")
+	})
+}
+
 // BenchmarkScan reads a page of 100 keys from somewhere.
 func BenchmarkScan(b *testing.B) {
 	forSizes(b, func(b *testing.B, keys int) {

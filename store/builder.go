@@ -27,7 +27,9 @@ type Builder struct {
 // NewBuilder begins a store with the given limits. Items are held against MaxLimits only: they were accepted
 // under the limits of their time, which may have been wider.
 func NewBuilder(limits Limits) *Builder {
-	return &Builder{store: New(limits)}
+	s := New(limits)
+	s.items.cells.Filling()
+	return &Builder{store: s}
 }
 
 // Own is Store.Own.
@@ -67,11 +69,12 @@ func (b *Builder) Put(slot uint16, item Item) error {
 		return fmt.Errorf("%w: key occurs twice", ErrItemInvalid)
 	}
 	b.highest = max(b.highest, item.Version)
-	l := life{expiresAt: item.ExpiresAt}
+	var r record // field by field: a literal is put together elsewhere, and copied
+	r.key, r.value, r.version, r.expiresAt, r.slot = item.Key, item.Value, item.Version, item.ExpiresAt, slot
 	if len(item.Lease) > 0 {
-		l = attachedTo(item.Lease)
+		r.life = attachedTo(item.Lease)
 	}
-	ref := b.store.load(t, record{key: item.Key, value: item.Value, version: item.Version, life: l, slot: slot})
+	ref := b.store.load(t, &r)
 	b.slot, b.last = slot, append(b.last[:0], item.Key...)
 	b.refs, b.hashes = append(b.refs, ref), append(b.hashes, hash)
 	return nil
@@ -87,18 +90,18 @@ func (b *Builder) flush() {
 }
 
 // load adds an item without making it known to the indexes of keys. Nobody else has seen the store yet: no lock.
-func (s *Store) load(t *table, r record) arena.Ref {
-	item := s.compose(new(record), &r, nil)
+func (s *Store) load(t *table, r *record) arena.Ref {
+	item := s.compose(new(record), r, nil)
 	if item[0]&flagLarge != 0 {
 		r.large = s.items.keepLarge(r.value)
 		setLarge(item, r.large)
 	}
 	r.ref = s.allocLocked(len(item))
 	copy(s.items.cells.Bytes(r.ref), item)
-	s.addDeadlineLocked(t, &r)
+	s.addDeadlineLocked(t, r)
 	checksum := r.checksum()
-	t.stats.add(&r, checksum)
-	s.stats.add(&r, checksum)
+	t.stats.add(r, checksum)
+	s.stats.add(r, checksum)
 	return r.ref
 }
 
@@ -110,19 +113,22 @@ func (b *Builder) Finish(version Version, time Time) (*Store, error) {
 	}
 	b.flush()
 	s := b.store
+	s.items.cells.Filled()
 	if err := s.checkLeases(); err != nil {
 		return nil, err
 	}
 	b.store = nil
-	must(s.byKey.Build(s.sorted()))
+	s.buildOrder()
 	s.version = version
 	s.SetTime(time)
 	return s, nil
 }
 
-// sorted returns the references of all items in order of their keys.
-func (s *Store) sorted() []arena.Ref {
-	refs := make([]arena.Ref, 0, s.stats.Keys)
+// buildOrder puts all items into the order of keys, which is empty.
+func (s *Store) buildOrder() {
+	refs, unmap := arena.Numbers[arena.Ref](int(s.stats.Keys))
+	defer unmap()
+	refs = refs[:0]
 	for _, slot := range s.owned.list() {
 		t := s.tables.of(slot)
 		for from := uint64(0); ; {
@@ -132,6 +138,6 @@ func (s *Store) sorted() []arena.Ref {
 			}
 		}
 	}
-	sortByKey(refs, s.items.cells.Reader(), nil)
-	return refs
+	sortAllByKey(refs, s.items.cells.Reader())
+	must(s.byKey.Build(refs))
 }

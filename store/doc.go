@@ -43,7 +43,7 @@
 //
 // One goroutine writes: Own, Disown, SetTime, RaiseVersion, Apply, Reap, Freeze and KeepHistory belong to it, and History.Publish. Any
 // number of goroutines read beside it: Get, Peek, Inspect, Scan, Warm, Due, DueSlots, NextExpiry, Coldest, FirstToExpire, Owns
-// and the statistics. A View may be used and closed from any one goroutine. The package starts no goroutine.
+// and the statistics. A View may be used and closed from any one goroutine. The package starts no goroutine, but for a Builder of a large store.
 //
 // The writer works a change out before it takes the lock (nobody else can change what it read), so a value is hashed, and a large
 // one copied, while readers go on. Readers copy small values out while they hold the lock, since items move; large values

@@ -16,17 +16,17 @@ type items struct {
 	largeBytes int64
 }
 
-// wholeItems are the keys of the index by hash. Whoever looks there wants the rest of the item next, which is fetched together with its key.
-type wholeItems struct{ *items }
-
-// Key implements hashindex.Keys.
-func (m wholeItems) Key(ref arena.Ref) []byte {
+// KeyForUse implements hashindex.Keys.
+func (m *items) KeyForUse(ref arena.Ref) []byte {
 	cell := m.cells.Bytes(ref)
 	prefetch.Bytes(cell)
 	return keyOf(cell)
 }
 
-// Key implements order.Keys.
+// Prefetch implements hashindex.Keys and order.Keys.
+func (m *items) Prefetch(refs []arena.Ref) { prefetchKeys(m.cells.Reader(), refs) }
+
+// Key implements hashindex.Keys and order.Keys.
 func (m *items) Key(ref arena.Ref) []byte { return keyOf(m.cells.Bytes(ref)) }
 
 func (m *items) dueKey(ref arena.Ref) []byte { return dueKeyOf(m.cells.Bytes(ref)) }

@@ -85,7 +85,7 @@ func newStore(limits Limits, config arena.Config) *Store {
 	return &Store{
 		limits:    limits,
 		items:     held,
-		index:     hashindex.New(wholeItems{held}),
+		index:     hashindex.New(held),
 		byKey:     order.New(held),
 		deadlines: order.New(dueKeys{held}),
 		schedule:  btree.NewBTreeGOptions(slotDeadlineLess, btree.Options{NoLocks: true, Degree: 8}),

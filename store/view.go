@@ -51,10 +51,10 @@ type View struct {
 	leased  int
 	slots   slotSet
 
-	// refs and sorting are the reader's room for a slot, kept from one to the next: memory that is fresh from the system, or the garbage collector's, would
+	// refs and heads are the reader's room for a slot, kept from one to the next: memory that is fresh from the system, or the garbage collector's, would
 	// be waited for under the lock.
-	refs    []arena.Ref
-	sorting []headed
+	refs  []arena.Ref
+	heads []uint64
 
 	// All below is guarded by store.mu.
 	pending slotSet                // not read yet, or being read
@@ -147,7 +147,8 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 	defer v.end(slot)
 	refs, cells := v.gather(slot)
 	refs = v.sift(refs, cells)
-	v.sorting = sortByKey(refs, cells, v.sorting)
+	v.heads = slices.Grow(v.heads, len(refs))
+	sortByKey(refs, v.heads, cells)
 	var before arena.Ref
 	for i, ref := range refs {
 		prefetchAhead(cells, refs, i)

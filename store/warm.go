@@ -61,13 +61,27 @@ func (s *Store) warm(places []Place, writes bool) {
 // itemsAhead is how many items are on their way from memory while one is looked at.
 const itemsAhead = 12
 
-// prefetchAhead is for who goes through items in turn, and has come to the i-th.
-func prefetchAhead(cells arena.Reader, refs []arena.Ref, i int) {
-	next := i + itemsAhead
+// ahead returns what is to be fetched by who goes through items in turn, and has come to the i-th.
+func ahead(refs []arena.Ref, i int) []arena.Ref {
+	refs = refs[:min(i+itemsAhead+1, len(refs))]
 	if i == 0 {
-		next = 0
+		return refs
 	}
-	for ; next <= i+itemsAhead && next < len(refs); next++ {
-		prefetch.Bytes(cells.Bytes(refs[next]))
+	return refs[min(i+itemsAhead, len(refs)):]
+}
+
+func prefetchAhead(cells arena.Reader, refs []arena.Ref, i int) {
+	for _, ref := range ahead(refs, i) {
+		prefetch.Bytes(cells.Bytes(ref))
+	}
+}
+
+// keyReach is how much of an item is fetched for its key: a usual header, and 23 bytes.
+const keyReach = 32
+
+func prefetchKeys(cells arena.Reader, refs []arena.Ref) {
+	for _, ref := range refs {
+		cell := cells.Bytes(ref)
+		prefetch.Bytes(cell[:min(len(cell), keyReach)])
 	}
 }

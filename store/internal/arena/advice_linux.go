@@ -20,6 +20,26 @@ func untilHuge(b []byte) int {
 	return int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) % hugeBytes)
 }
 
+// adviceTouch is MADV_POPULATE_WRITE of Linux 5.14: memory is made ready as if it were written, and keeps its content.
+const adviceTouch = 23
+
+// touch has the system put memory under a chunk of huge pages. It begins at the end, and so meets whoever fills the chunk wherever the two have done
+// equal work; from the beginning they would both clear the same pages.
+func touch(chunk []byte) {
+	for end := len(chunk); end > hugeBytes; end -= hugeBytes {
+		if syscall.Madvise(chunk[end-hugeBytes:end], adviceTouch) != nil {
+			return
+		}
+	}
+}
+
+// untouch undoes touch for the rest of a chunk, which nobody has used.
+func untouch(rest []byte) {
+	if from := untilHuge(rest); from < len(rest) {
+		_ = syscall.Madvise(rest[from:], syscall.MADV_DONTNEED)
+	}
+}
+
 // hugeParts is in how many parts, at most, a chunk gives up its huge pages. A part that has and one that has not are mappings of their own.
 const hugeParts = 4
 

@@ -296,6 +296,17 @@ func (a *Arena) dropPage(number uint32) {
 	}
 }
 
+// Filling says that cells are about to be taken as fast as they can be written, until Filled. To get fresh memory from the system takes
+// about as long as that, so another goroutine does it meanwhile, for up to an eighth more than there is.
+func (a *Arena) Filling() { a.memory.filling = true }
+
+// Filled ends Filling, and gives back what was not needed.
+func (a *Arena) Filled() {
+	a.memory.filling = false
+	a.memory.touching.Wait()
+	untouch(a.memory.left)
+}
+
 // KeepEmpty says whether pages that become empty stay in memory, until Trim is called. Giving one back takes tens of microseconds, and so does
 // touching it again: not worth it while many cells come and go.
 func (a *Arena) KeepEmpty(keep bool) { a.keepEmpty = keep }

@@ -27,6 +27,6 @@
 //
 // # Goroutines
 //
-// None of its own and no lock: everything that changes an Arena is serialised by the caller, against Bytes too. A Reader is a
+// None of its own but while it is Filling, and no lock: everything that changes an Arena is serialised by the caller, against Bytes too. A Reader is a
 // copy of the page directory: its owner may read cells that are in use, and that nobody frees, writes or moves, without any lock.
 package arena

@@ -1,6 +1,7 @@
 package hashindex
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 
@@ -137,7 +138,7 @@ func (x *Index) newBlock(n int) (arena.Ref, error) {
 func place(block []byte, hash uint64, ref arena.Ref) {
 	for bucket := homeOf(hash, len(block)/bucketBytes) * bucketBytes; ; {
 		b := block[bucket : bucket+bucketBytes]
-		if i := slices.Index(b[:bucketEntries], 0); i >= 0 {
+		if i := bytes.IndexByte(b[:bucketEntries], 0); i >= 0 {
 			b[i] = tagOf(hash)
 			binary.LittleEndian.PutUint32(b[refsAt+4*i:], uint32(ref))
 			return
@@ -156,11 +157,21 @@ func (x *Index) resize(t *Table, at int, old arena.Ref, n int) error {
 		return err
 	}
 	from, to := x.blocks.Bytes(old), x.blocks.Bytes(fresh)
-	eachRef(from, func(ref arena.Ref) { place(to, x.Hash(x.keys.Key(ref)), ref) })
+	for _, ref := range x.toMove(from) {
+		place(to, x.Hash(x.keys.Key(ref)), ref)
+	}
 	setEntries(to, entriesOf(from))
 	t.point(at, old, fresh)
 	x.blocks.Free(old)
 	return nil
+}
+
+// toMove returns a block's references, until the next call, with their keys on the way from memory.
+func (x *Index) toMove(block []byte) []arena.Ref {
+	x.moving = x.moving[:0]
+	eachRef(block, func(ref arena.Ref) { x.moving = append(x.moving, ref) })
+	x.keys.Prefetch(x.moving)
+	return x.moving
 }
 
 // point makes the directory entries that name old, around place at, name fresh.
@@ -211,14 +222,12 @@ func (x *Index) split(t *Table, at int, old arena.Ref) error {
 		}
 	}
 	var hashes [bucketsMax * bucketEntries]uint64
-	var refs [bucketsMax * bucketEntries]arena.Ref
 	var counts [2]int
-	n := 0
-	eachRef(x.blocks.Bytes(old), func(ref arena.Ref) {
-		hashes[n], refs[n] = x.Hash(x.keys.Key(ref)), ref
-		counts[hashes[n]<<depth>>63]++
-		n++
-	})
+	refs := x.toMove(x.blocks.Bytes(old))
+	for i, ref := range refs {
+		hashes[i] = x.Hash(x.keys.Key(ref))
+		counts[hashes[i]<<depth>>63]++
+	}
 	var halves [2]arena.Ref
 	for i := range halves {
 		if counts[i] == 0 {
@@ -234,7 +243,7 @@ func (x *Index) split(t *Table, at int, old arena.Ref) error {
 		halves[i] = half
 		setEntries(x.blocks.Bytes(half), counts[i])
 	}
-	for i, ref := range refs[:n] {
+	for i, ref := range refs {
 		place(x.blocks.Bytes(halves[hashes[i]<<depth>>63]), hashes[i], ref)
 	}
 	switch {

@@ -13,7 +13,9 @@ import (
 // keys are keys by reference.
 type keys map[arena.Ref][]byte
 
-func (k keys) Key(ref arena.Ref) []byte { return k[ref] }
+func (k keys) Key(ref arena.Ref) []byte       { return k[ref] }
+func (k keys) KeyForUse(ref arena.Ref) []byte { return k[ref] }
+func (k keys) Prefetch([]arena.Ref)           {}
 
 type owners struct{ tables []*hashindex.Table }
 

@@ -43,6 +43,10 @@ const (
 // Keys gives the key of a reference that is in an index.
 type Keys interface {
 	Key(arena.Ref) []byte
+	// KeyForUse is Key for a look-up, whose caller wants the rest of the item next.
+	KeyForUse(arena.Ref) []byte
+	// Prefetch says which keys are asked for next.
+	Prefetch([]arena.Ref)
 }
 
 // Index is what the tables of one store share.
@@ -50,6 +54,7 @@ type Index struct {
 	keys   Keys
 	blocks *arena.Arena
 	seed   maphash.Seed
+	moving []arena.Ref // room for the entries of a block that is rebuilt
 }
 
 // Table is a set of references with different keys. The zero value is empty.
@@ -135,14 +140,14 @@ func (x *Index) find(t *Table, hash uint64, key []byte) (ref arena.Ref, block []
 		for m := matches(binary.LittleEndian.Uint64(b), tag); m != 0; m &= m - 1 {
 			i := bits.TrailingZeros64(m) / 8
 			ref := refAt(b, i)
-			if b[i] == tag && string(x.keys.Key(ref)) == string(key) {
+			if b[i] == tag && string(x.keys.KeyForUse(ref)) == string(key) {
 				return ref, block, bucket + refsAt + 4*i
 			}
 		}
 		for m := matches(uint64(binary.LittleEndian.Uint32(b[8:])), tag) & 0xffffffff; m != 0; m &= m - 1 {
 			i := 8 + bits.TrailingZeros64(m)/8
 			ref := refAt(b, i)
-			if b[i] == tag && string(x.keys.Key(ref)) == string(key) {
+			if b[i] == tag && string(x.keys.KeyForUse(ref)) == string(key) {
 				return ref, block, bucket + refsAt + 4*i
 			}
 		}

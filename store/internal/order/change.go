@@ -2,6 +2,7 @@ package order
 
 import (
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/parallel"
 )
 
 // A sibling takes entries of a full leaf as long as it has at least an eighth of its room left.
@@ -163,6 +164,7 @@ func (t *Tree) splitInner(above step) error {
 func (t *Tree) shiftRight(parent *inner, at int) {
 	left, right := t.leaf(parent.children[at]), t.leaf(parent.children[at+1])
 	n := (int(left.count) - int(right.count)) / 2
+	t.keys.Prefetch(left.refs[int(left.count)-n : left.count])
 	for range n {
 		ref := left.refs[left.count-1]
 		right.insertAt(0, t.keys.Key(ref), ref)
@@ -175,6 +177,7 @@ func (t *Tree) shiftRight(parent *inner, at int) {
 func (t *Tree) shiftLeft(parent *inner, at int) {
 	left, right := t.leaf(parent.children[at-1]), t.leaf(parent.children[at])
 	n := (int(right.count) - int(left.count)) / 2
+	t.keys.Prefetch(right.refs[:n+1])
 	for _, ref := range right.refs[:n] {
 		left.insertAt(int(left.count), t.keys.Key(ref), ref)
 	}
@@ -269,9 +272,9 @@ func (t *Tree) mergeInner(parent *inner, at int) {
 	}
 }
 
-// Build fills an empty tree with references that are in order.
+// Build fills an empty tree with references that are in order. It asks for their keys from several goroutines.
 func (t *Tree) Build(refs []arena.Ref) error {
-	const fill = leafEntries * 9 / 10
+	const fill, leavesAtOnce = leafEntries * 9 / 10, 256
 	var nodes []arena.Ref
 	for rest := refs; len(rest) > 0; {
 		ref, err := t.newNode(0)
@@ -281,10 +284,14 @@ func (t *Tree) Build(refs []arena.Ref) error {
 		l := t.leaf(ref)
 		n := copy(l.refs[:fill], rest)
 		l.count = uint16(n)
-		t.setPrefix(l)
 		rest = rest[n:]
 		nodes = append(nodes, ref)
 	}
+	parallel.For(len(nodes), leavesAtOnce, func(from, to int) {
+		for _, ref := range nodes[from:to] {
+			t.setPrefix(t.leaf(ref))
+		}
+	})
 	for level := uint8(1); len(nodes) > 1; level++ {
 		above := nodes[:0]
 		for rest := nodes; len(rest) > 0; {

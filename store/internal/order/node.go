@@ -3,6 +3,7 @@ package order
 import (
 	"bytes"
 	"encoding/binary"
+	"math/bits"
 	"unsafe"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
@@ -95,7 +96,18 @@ func commonLen(a, b []byte) int {
 	return n
 }
 
-// search returns the place of a key, or where it belongs.
+// below returns how many of the heads, which are in order, are less than one. It is a binary search that computes its steps: of branches, the
+// processor would guess every second one wrong.
+func below[H uint16 | uint64](heads []H, head H) (n int) {
+	for left := len(heads); left > 0; left /= 2 {
+		half := (left + 1) / 2
+		_, less := bits.Sub64(uint64(heads[n+half-1]), uint64(head), 0)
+		n += half & -int(less)
+	}
+	return n
+}
+
+// searchLeaf returns the place of a key, or where it belongs.
 func (t *Tree) searchLeaf(l *leaf, key []byte) (at int, found bool) {
 	switch c := l.comparePrefix(key); {
 	case c < 0:
@@ -104,20 +116,13 @@ func (t *Tree) searchLeaf(l *leaf, key []byte) (at int, found bool) {
 		return int(l.count), false
 	}
 	head := head2(key[l.prefixLen:])
-	low, high := 0, int(l.count)
-	for low < high {
-		if middle := int(uint(low+high) >> 1); l.heads[middle] < head {
-			low = middle + 1
-		} else {
-			high = middle
-		}
-	}
+	low := below(l.heads[:l.count], head)
 	// Those with the same head are few, unless keys have long parts in common that aren't at their beginning.
-	high = int(l.count)
+	high := int(l.count)
 	if high-low > 4 && l.heads[low+4] != head {
 		high = low + 4
 	}
-	for low < high {
+	for low < high && l.heads[low] == head {
 		middle := int(uint(low+high) >> 1)
 		if l.heads[middle] > head {
 			high = middle
@@ -144,17 +149,11 @@ func (t *Tree) searchInner(n *inner, key []byte) int {
 		return int(n.count) - 1
 	}
 	head := head8(key[n.prefixLen:])
-	low, high := 1, int(n.count)
-	for low < high {
-		middle := int(uint(low+high) >> 1)
-		switch {
-		case n.heads[middle] < head:
+	low, high := 1+below(n.heads[1:n.count], head), int(n.count)
+	for low < high && n.heads[low] == head {
+		if middle := int(uint(low+high) >> 1); n.heads[middle] == head && bytes.Compare(t.firstKey(n.children[middle]), key) <= 0 {
 			low = middle + 1
-		case n.heads[middle] > head:
-			high = middle
-		case bytes.Compare(t.firstKey(n.children[middle]), key) <= 0:
-			low = middle + 1
-		default:
+		} else {
 			high = middle
 		}
 	}
@@ -203,6 +202,7 @@ func (t *Tree) setPrefix(l *leaf) {
 		l.prefixLen = 0
 		return
 	}
+	t.keys.Prefetch(l.refs[:l.count])
 	first, last := t.keys.Key(l.refs[0]), t.keys.Key(l.refs[l.count-1])
 	n := min(commonLen(first, last), prefixBytesMax)
 	copy(l.prefix[:n], first)

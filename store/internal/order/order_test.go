@@ -17,6 +17,7 @@ import (
 type keys map[arena.Ref][]byte
 
 func (k keys) Key(ref arena.Ref) []byte { return k[ref] }
+func (k keys) Prefetch([]arena.Ref)     {}
 
 // harness drives a tree beside a map.
 type harness struct {

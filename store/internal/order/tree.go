@@ -23,11 +23,14 @@ package order
 
 import (
 	"github.com/ostraka-db/ostraka/store/internal/arena"
+	"github.com/ostraka-db/ostraka/store/internal/prefetch"
 )
 
 // Keys gives the key of a reference that is in a tree.
 type Keys interface {
 	Key(arena.Ref) []byte
+	// Prefetch says which keys are asked for next.
+	Prefetch([]arena.Ref)
 }
 
 // Tree is a set of references with different keys.
@@ -66,6 +69,9 @@ func (t *Tree) Count() int { return t.count }
 // Usage returns the figures of all nodes.
 func (t *Tree) Usage() arena.Usage { return t.nodes.Usage() }
 
+// coldLevels are the lowest levels, whose nodes are too many for a cache. All lines of one are asked for at once: a search would wait for one after the other.
+const coldLevels = 2
+
 // descend leads to the leaf where a key is or belongs. The tree is not empty.
 func (t *Tree) descend(key []byte, p *path) *leaf {
 	p.depth = 0
@@ -76,6 +82,9 @@ func (t *Tree) descend(key []byte, p *path) *leaf {
 		p.steps[p.depth] = step{ref, at}
 		p.depth++
 		ref = n.children[at]
+		if n.level <= coldLevels {
+			prefetch.Value(t.leaf(ref))
+		}
 	}
 	p.steps[p.depth] = step{node: ref}
 	return t.leaf(ref)
