@@ -86,6 +86,7 @@ type ProposerConfig struct {
 type SnapshotConfig struct {
 	// LogBytes appended since the last snapshot call for another. Default: as many as the shard's keys and values take, so that under steady load
 	// no more is written to snapshots than to the log; from 64 to 256 MiB, which a start must apply again, some seconds' work where values are small.
+	// A large shard on a node at rest is written sooner whatever this says, see restPart.
 	LogBytes uint64
 	// LogEntries since the last snapshot call for one too: small ones take more memory and time than bytes. Default 200,000. Where there are fewer
 	// keys than entries a twentieth is enough, every ten seconds at most: a start takes the longer the more there is to apply again.

@@ -8,10 +8,8 @@ import (
 	"math"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/time/rate"
 
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 )
@@ -49,8 +47,8 @@ type fsm struct {
 	halted bool
 	// running is set once raft has started: a restore is an InstallSnapshot's from then on.
 	running atomic.Bool
-	// throttle paces the writing of snapshots; shared by all replicas of a node.
-	throttle *rate.Limiter
+	// pace is that of snapshots, shared by all replicas of a node; nil: they are written as fast as it goes.
+	pace *snapshotPace
 	// ctx ends the writing of a snapshot, which takes minutes for a large shard.
 	ctx context.Context
 	// installs counts restores of one identical snapshot with nothing applied in between (raft#697).
@@ -113,7 +111,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &fsmSnapshot{state: state, log: f.log, throttle: f.throttle, ctx: f.ctx}, nil
+	return &fsmSnapshot{state: state, fsm: f}, nil
 }
 
 // Restore implements raft.FSM. raft calls it at the start, where it may try an older snapshot after an error,
@@ -139,64 +137,19 @@ func (f *fsm) Restore(source io.ReadCloser) error {
 
 // fsmSnapshot implements raft.FSMSnapshot. Persist runs beside later applies.
 type fsmSnapshot struct {
-	state    frozen
-	log      *storage.Log
-	throttle *rate.Limiter
-	ctx      context.Context
+	state frozen
+	fsm   *fsm
 }
 
 func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
-	out := &throttled{ctx: s.ctx, out: sink, limit: s.throttle, own: rate.NewLimiter(snapshotPace, snapshotSliceBytes),
-		log: s.log, began: time.Now(), logged: s.log.NodeWritten()}
+	var out io.Writer = sink
+	if f := s.fsm; f.pace != nil {
+		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log}
+	}
 	if err := s.state.persist(out); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
 	return sink.Close()
-}
-
-// snapshotSliceBytes is what a snapshot may write at once. Between slices others come to the disk and the processor.
-const snapshotSliceBytes = 256 << 10
-
-// snapshotPace is how many bytes of a snapshot are written a second while the node's log hardly grows: both share the disk. Otherwise twice as many as it grows
-// by, so that it has grown by half of all shards' state at most until that is written.
-const snapshotPace = 16 << 20
-
-// throttled writes in slices, no faster than the node's limit and the log allow, until the context ends.
-type throttled struct {
-	ctx        context.Context
-	out        io.Writer
-	limit, own *rate.Limiter
-	log        *storage.Log
-	began      time.Time
-	logged     uint64 // by the node, when it began
-}
-
-// wait waits until so many bytes may be written.
-func (w *throttled) wait(bytes int) error {
-	if w.limit.Limit() != rate.Inf && !w.log.Short() { // a full disk waits for this snapshot to let go of the log
-		grown := float64(w.log.NodeWritten()-w.logged) / max(time.Since(w.began), time.Second).Seconds()
-		w.own.SetLimit(rate.Limit(max(snapshotPace, 2*grown)))
-		if err := w.own.WaitN(w.ctx, bytes); err != nil {
-			return err
-		}
-	}
-	return w.limit.WaitN(w.ctx, bytes)
-}
-
-func (w *throttled) Write(p []byte) (int, error) {
-	written := 0
-	for written < len(p) {
-		slice := p[written:min(len(p), written+snapshotSliceBytes)]
-		if err := w.wait(len(slice)); err != nil {
-			return written, err
-		}
-		n, err := w.out.Write(slice)
-		written += n
-		if err != nil {
-			return written, err
-		}
-	}
-	return written, nil
 }
 
 func (s *fsmSnapshot) Release() { s.state.release() }

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/time/rate"
 
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/raftfsm/wal"
@@ -37,8 +36,8 @@ type Host struct {
 	reapTime  atomic.Int64 // nanoseconds
 	evicted   atomic.Uint64
 	useWindow atomic.Int64 // nanoseconds; see ShardUse.Window
-	// snapshotThrottle paces the snapshots of all replicas together.
-	snapshotThrottle *rate.Limiter
+
+	snapshotPace *snapshotPace
 
 	mu     sync.RWMutex
 	closed bool
@@ -54,8 +53,7 @@ func NewHost(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Host{cfg: full, groups: make(map[shard.ID]*Group),
-		snapshotThrottle: rate.NewLimiter(rate.Limit(full.Snapshots.BytesPerSecond), snapshotSliceBytes)}
+	h := &Host{cfg: full, groups: make(map[shard.ID]*Group), snapshotPace: newSnapshotPace(full.Snapshots.BytesPerSecond)}
 	h.confirmer = newConfirmer(full.Node, full.Timing.Election, full.Transport.Confirm)
 	h.memory, h.auditor, h.verifier = newMemory(&full), newAuditor(full.Verify), newVerifier()
 	h.scheduler = newScheduler(h)

@@ -238,9 +238,12 @@ const metaSnapshotBytesMax = 64 << 20
 
 // restore implements machine.
 func (m *metaMachine) restore(source io.Reader) (uint64, error) {
-	data, err := io.ReadAll(io.LimitReader(source, metaSnapshotBytesMax))
+	data, err := io.ReadAll(io.LimitReader(source, metaSnapshotBytesMax+1))
 	if err != nil {
 		return 0, err
+	}
+	if len(data) > metaSnapshotBytesMax {
+		return 0, fmt.Errorf("%w: more than %d bytes", ErrBadSnapshot, metaSnapshotBytesMax)
 	}
 	var record stateRecord
 	if err := unmarshal(data, &record); err != nil {

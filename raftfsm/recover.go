@@ -1,7 +1,6 @@
 package raftfsm
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/time/rate"
 
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
@@ -172,7 +170,7 @@ func recoverGroup(node *storage.Node, group shard.ID, self Member, m machine, lo
 	logger = logger.With("shard", group, "replica", self.Replica)
 	return withStores(node, group, self.Replica, func(stores *storage.Replica) error {
 		var stopped error
-		f := &fsm{machine: m, log: stores.Log, halt: func(err error) { stopped = err }, throttle: rate.NewLimiter(rate.Inf, snapshotSliceBytes), ctx: context.Background()}
+		f := &fsm{machine: m, log: stores.Log, halt: func(err error) { stopped = err }}
 		c := raft.DefaultConfig()
 		c.LocalID = transport.ServerID(self.Replica)
 		c.NoLegacyTelemetry = true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -181,7 +182,10 @@ func (r *replica) begin() error {
 }
 
 func (r *replica) run(stores *storage.Replica) (*life, error) {
-	if err := stores.Reconcile(); err != nil {
+	config := r.raftConfig()
+	f := &fsm{machine: r.newMachine(), log: stores.Log, halt: r.halted, pace: r.host.snapshotPace}
+	// What is whole on the disk and yet refused by the machine is left to raft, which says so and tries the one before.
+	if err := stores.Restore(func(state io.Reader) { config.NoSnapshotRestoreOnStart = f.Restore(io.NopCloser(state)) == nil }); err != nil {
 		return nil, err
 	}
 	if !r.joining.Load() {
@@ -196,10 +200,10 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &life{replica: r, stores: stores, facade: facade}
+	l := &life{replica: r, stores: stores, facade: facade, fsm: f}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.fsm = &fsm{machine: r.newMachine(), log: stores.Log, before: l.giveWay, halt: r.halted, throttle: r.host.snapshotThrottle, ctx: l.ctx}
-	l.raft, err = raft.NewRaft(r.raftConfig(), l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots, facade)
+	f.before, f.ctx = l.giveWay, l.ctx
+	l.raft, err = raft.NewRaft(config, l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots, facade)
 	if err != nil {
 		l.cancel()
 		return nil, errors.Join(err, facade.Close())
@@ -218,6 +222,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 			r.host.cfg.Transport.Reach(v.node)
 		}
 	}
+	l.standAlone()
 	return l, nil
 }
 

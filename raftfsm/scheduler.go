@@ -40,8 +40,9 @@ type scheduler struct {
 	preferred atomic.Pointer[func() *shard.Map]
 	// cluster is what the members job goes by.
 	cluster atomic.Pointer[Cluster]
-	// taken are the replicas' last snapshots. The snapshot job's goroutine only.
-	taken map[*replica]taken
+	// taken are the replicas' last snapshots, written the node's last writes. The snapshot job's goroutine only.
+	taken   map[*replica]taken
+	written lastWrite
 	// moveAfter is when a group whose leadership could not be moved may be tried again, by the host's clock. The
 	// balance job's goroutine only.
 	moveAfter map[*Group]time.Duration
@@ -115,6 +116,31 @@ const (
 	smallPause = 10 * time.Second
 )
 
+// A large state is written sooner where that disturbs nobody: once its log has grown by restPart of it, and no key of the node has been written for restPause.
+// A start takes some six times as long for a byte of the log as for one of a snapshot.
+const (
+	restPart  = 16
+	restPause = 5 * time.Second
+)
+
+// lastWrite is when keys were last seen to have been written, by the host's clock, and the sum of the shards' versions then.
+type lastWrite struct {
+	versions store.Version
+	at       time.Duration
+}
+
+func (s *scheduler) noteWrites() {
+	var versions store.Version
+	for _, g := range s.host.Groups() {
+		if _, m, err := g.life(); err == nil {
+			versions += m.store.Load().Version()
+		}
+	}
+	if versions != s.written.versions {
+		s.written = lastWrite{versions, s.host.cfg.Clock.Monotonic()}
+	}
+}
+
 // snapshotDue tells whether a log has grown enough since the last snapshot. What it held at the start is applied first: a snapshot would slow that down, and
 // soon be followed by another.
 func (s *scheduler) snapshotDue(r *replica, l *life, now taken) bool {
@@ -128,7 +154,9 @@ func (s *scheduler) snapshotDue(r *replica, l *life, now taken) bool {
 	if ofShard {
 		state = m.store.Load().Stats()
 	}
-	return now.appended-last.appended >= want.logBytes(state.Bytes) || entries >= want.LogEntries ||
+	grown := now.appended - last.appended
+	return grown >= want.logBytes(state.Bytes) || entries >= want.LogEntries ||
+		state.Bytes >= snapshotLogBytesMin && grown >= uint64(state.Bytes)/restPart && now.at-s.written.at >= restPause ||
 		ofShard && entries >= max(want.LogEntries/smallPart, uint64(state.Keys)) && now.at-last.at >= smallPause
 }
 
@@ -143,6 +171,7 @@ func (s *scheduler) snapshots() {
 			delete(s.taken, r)
 		}
 	}
+	s.noteWrites()
 	for _, r := range all {
 		l := r.current.Load()
 		if l == nil || s.ctx.Err() != nil {

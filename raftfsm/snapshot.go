@@ -326,7 +326,7 @@ func (r *snapshotReader) itemsAtHand(b *store.Builder, slot int) (items int, err
 		if f.err != nil || n == attachedFields && it.Lease == nil {
 			break
 		}
-		if err := put(b, slot, it); err != nil {
+		if err := put(b, slot, &it); err != nil {
 			return items, err
 		}
 		r.source.Discard(left - f.left())
@@ -345,14 +345,14 @@ func (r *snapshotReader) item(b *store.Builder, slot int, attached bool) error {
 	if r.err != nil {
 		return r.err
 	}
-	return put(b, slot, it)
+	return put(b, slot, &it)
 }
 
-func put(b *store.Builder, slot int, it store.Item) error {
+func put(b *store.Builder, slot int, it *store.Item) error {
 	if slot < 0 || int(shard.SlotOf(it.Key)) != slot {
 		return fmt.Errorf("a key of slot %d stands in slot %d", shard.SlotOf(it.Key), slot)
 	}
-	if err := b.Put(uint16(slot), it); err != nil {
+	if err := b.Put(uint16(slot), *it); err != nil {
 		return fmt.Errorf("slot %d: %w", slot, err)
 	}
 	return nil

@@ -150,3 +150,35 @@ func TestSnapshotsLeaveRoomForOthers(t *testing.T) {
 		})
 	}
 }
+
+func TestSnapshotPaceFollowsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib = 1 << 20
+		p, logged := newSnapshotPace(64*mib), uint64(0)
+		for _, c := range []struct {
+			grown uint64
+			short bool
+			want  float64
+		}{{0, false, 64 * mib}, {100, false, 16 * mib}, {10 * mib, false, 20 * mib}, {50 * mib, false, 64 * mib}, {100, true, 64 * mib}} {
+			time.Sleep(time.Second)
+			logged += c.grown
+			if p.adjust(logged, c.short); float64(p.limiter.Limit()) != c.want {
+				t.Errorf("%+v: %.0f bytes a second", c, p.limiter.Limit())
+			}
+		}
+	})
+}
+
+func TestOnlyVoterLeadsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 1, 1, func(*Config) {})
+		c.leader(1).mustSet(1, "k", "v")
+		c.nodes[0].stop()
+		c.nodes[0].restart()
+		began := time.Now()
+		election := c.leader(1).group(1).replica.host.cfg.Timing.Election
+		if took := time.Since(began); took >= election/2 {
+			t.Errorf("it led after %s, with an election timeout of %s", took, election)
+		}
+	})
+}

@@ -120,3 +120,11 @@ func (l *life) turnAfter(node shard.NodeID) int {
 	left := slices.DeleteFunc(slices.Clone(l.currentVoters()), func(v voter) bool { return v.node == node })
 	return slices.IndexFunc(left, func(v voter) bool { return v.replica == l.replica.id })
 }
+
+// standAlone has the only voter of a group elect itself at its start. raft would first listen for a leader, for up to two election timeouts, and does
+// where this is refused.
+func (l *life) standAlone() {
+	if voters := l.currentVoters(); len(voters) == 1 && voters[0].replica == l.replica.id {
+		_ = l.facade.Stand()
+	}
+}

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -90,16 +92,20 @@ func (r *Replica) Close() error {
 //
 // Then the replica must reach its minimum index, else ErrReplicaBehind; and its term must be at least that of its log and
 // snapshots, which were written after it, else ErrVoteRecordDamaged.
-func (r *Replica) Reconcile() error {
-	if err := r.reconcile(); err != nil {
+func (r *Replica) Reconcile() error { return r.Restore(func(io.Reader) {}) }
+
+// Restore is Reconcile for a start, which so reads the newest snapshot once and not twice: load gets its state while it is checked. It is whole
+// where the reader ends with io.EOF, and is then the first that Snapshots lists; after another error load is called for the one before, if there is one.
+func (r *Replica) Restore(load func(state io.Reader)) error {
+	if err := r.reconcile(load); err != nil {
 		return fmt.Errorf("%s must not start: %w", r.who, err)
 	}
 	return nil
 }
 
-func (r *Replica) reconcile() error {
+func (r *Replica) reconcile(load func(io.Reader)) error {
 	s := r.Snapshots
-	if err := s.findNewestGood(); err != nil {
+	if err := s.findNewestGood(load); err != nil {
 		return err
 	}
 	damage := s.newestDamage()
@@ -226,13 +232,13 @@ func (r *Replica) checkFloor() error {
 }
 
 // findNewestGood verifies kept snapshots, from the newest on, until one is good, and counts the others as damaged.
-func (s *Snapshots) findNewestGood() error {
+func (s *Snapshots) findNewestGood(load func(io.Reader)) error {
 	for {
 		name, ok := s.newest()
 		if !ok {
 			return nil
 		}
-		err := verifySnapshot(s.node.cfg.FS, s.path(name))
+		err := s.verify(name, load)
 		if err == nil {
 			return nil
 		}
@@ -244,6 +250,25 @@ func (s *Snapshots) findNewestGood() error {
 		s.damaged = append(s.damaged, damagedSnapshot{name, err})
 		s.mu.Unlock()
 	}
+}
+
+// progressBeat is how often it is logged how far a snapshot has been read.
+const progressBeat = 5 * time.Second
+
+// verify checks all of a snapshot, however much of it load reads. The disk and the checksums have a goroutine of their own, which ends with the file.
+func (s *Snapshots) verify(name snapshotName, load func(io.Reader)) error {
+	told := time.Now()
+	progress := func(done, total uint64) {
+		if time.Since(told) >= progressBeat {
+			told = time.Now()
+			s.node.cfg.Logger.Info("reading a snapshot", "path", s.path(name), "bytes", done, "of", total)
+		}
+	}
+	state, out := io.Pipe()
+	go func() { out.CloseWithError(copySnapshot(out, s.node.cfg.FS, s.path(name), progress)) }()
+	load(state)
+	_, err := io.Copy(io.Discard, state)
+	return err
 }
 
 // newestDamage returns nil if nothing is damaged.

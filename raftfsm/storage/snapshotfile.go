@@ -225,7 +225,7 @@ func openSnapshot(fsys disk.FS, path string) (*snapshotReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &snapshotReader{path: path, file: file, in: bufio.NewReaderSize(file, blockBytes)}
+	r := &snapshotReader{path: path, file: file, in: bufio.NewReader(file)} // for heads: blocks are larger, and pass it by
 	if r.size, err = file.Size(); err == nil {
 		err = r.readHead()
 	}
@@ -355,12 +355,26 @@ func (r *snapshotReader) damaged(offset int64, reason string) error {
 
 func (r *snapshotReader) Close() error { return r.file.Close() }
 
-// verifySnapshot reads a whole file.
-func verifySnapshot(fsys disk.FS, path string) error {
+// copySnapshot reads and checks a whole file, and writes its state to out. progress hears how many bytes of how many that were.
+func copySnapshot(out io.Writer, fsys disk.FS, path string, progress func(done, total uint64)) (failed error) {
 	r, err := openSnapshot(fsys, path)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, r)
-	return errors.Join(err, r.Close())
+	defer func() { failed = errors.Join(failed, r.Close()) }()
+	slice := make([]byte, min(r.size, copySliceBytes))
+	for r.err == nil {
+		n, _ := io.ReadFull(r, slice) // r keeps its error
+		if _, err := out.Write(slice[:n]); err != nil {
+			return err
+		}
+		progress(r.state, r.stateBytes)
+	}
+	if r.err != io.EOF {
+		return r.err
+	}
+	return nil
 }
+
+// copySliceBytes are handed on at a time.
+const copySliceBytes = 4 * blockBytes

@@ -410,3 +410,7 @@ func TestSnapshotIsReadWhileItIsRemoved(t *testing.T) {
 		}
 	}
 }
+
+func verifySnapshot(fsys disk.FS, path string) error {
+	return copySnapshot(io.Discard, fsys, path, func(_, _ uint64) {})
+}
