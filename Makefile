@@ -9,7 +9,7 @@ PROTOC_GEN_GO_GRPC := v1.6.2
 STATICCHECK := v0.8.2
 GOTEST ?= go test
 
-.PHONY: help build run test test-once test-upgrade race race-raftfsm race-e2e lint generate check-generated bench bench-compare bench-failover bench-overload torture torture-smoke torture-selftest sim sim-long sim-selftest fuzz check check-compare clean
+.PHONY: help build run test test-once test-upgrade race race-raftfsm race-e2e lint generate check-generated bench bench-compare bench-failover bench-memory bench-overload torture torture-smoke torture-selftest sim sim-long sim-selftest fuzz check check-compare clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -88,6 +88,10 @@ bench-failover: build ## how long writes stand still when a leader is killed, et
 check-compare: $(BIN)/staticcheck ## lint, build and tests of bench/compare
 	cd bench/compare && go vet ./... && $(BIN)/staticcheck ./... && go mod tidy -diff && go mod verify && \
 		env -u TMPDIR -u GOTMPDIR go test -timeout 10m ./... # it refuses to measure in memory, where .ci/run keeps the data of other tests
+
+MEMORY ?=
+bench-memory: build ## 4 million keys in the store, a node and Redis: memory, restarts, snapshots; ten minutes; MEMORY='-only store' adds flags
+	go run ./bench/memory -binary $(CURDIR)/ostraka $(MEMORY)
 
 OVERLOAD ?=
 bench-overload: build ## up to ten times what a cluster on this machine can do, a minute; OVERLOAD='-loads writes' adds flags

@@ -26,8 +26,8 @@ var mayImport = map[string][]string{
 	"store":   {},
 	"shard":   {},
 	"proto":   {"shard"}, // the map as a message
-	// The store alone, beside Redis.
-	"bench/memory": {"store"},
+	// The store alone and in a node, beside Redis.
+	"bench/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
 	"bench/single": {"client", "proto"},
 	// Real nodes and clients in virtual time.

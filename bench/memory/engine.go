@@ -16,22 +16,29 @@ import (
 
 // storeFigure is what one filled store costs.
 type storeFigure struct {
-	RSSBytesPerKey float64           `json:"rss_bytes_per_key"` // of the whole process, after a collection
-	Memory         store.MemoryStats `json:"memory"`
-	InsertNs       float64           `json:"insert_ns"`
-	OverwriteNs    float64           `json:"overwrite_ns"`
-	GetNs          float64           `json:"get_ns"`
-	GetFloorNs     float64           `json:"get_floor_ns"` // see getFloor
-	ScanMillion    float64           `json:"scan_million_keys_per_second"`
-	GCCPUMs        float64           `json:"gc_cpu_ms"`   // of one cycle
-	GCPauseMs      float64           `json:"gc_pause_ms"` // the longest
-	HeapMB         float64           `json:"heap_mb"`
-	FreezeUs       float64           `json:"freeze_us"`
-	SnapshotMBs    float64           `json:"snapshot_mb_per_second"`
-	SnapshotWrites float64           `json:"snapshot_writes_per_second"`
-	SnapshotExtra  float64           `json:"snapshot_extra"` // of keys and values, at most
-	WriteP999Us    float64           `json:"write_p999_us"`
-	SnapshotP999Us float64           `json:"snapshot_write_p999_us"`
+	RSSBytesPerKey  float64           `json:"rss_bytes_per_key"` // see residentGrowth
+	Memory          store.MemoryStats `json:"memory"`
+	InsertNs        float64           `json:"insert_ns"`
+	OverwriteNs     float64           `json:"overwrite_ns"`
+	GetNs           float64           `json:"get_ns"`
+	GetFloorNs      float64           `json:"get_floor_ns"` // see bareArrays
+	GetManyNs       float64           `json:"get_many_ns"`  // of each, store.WarmMax at a time
+	OverwriteManyNs float64           `json:"overwrite_many_ns"`
+	ScanMillion     float64           `json:"scan_million_keys_per_second"`
+	GCCPUMs         float64           `json:"gc_cpu_ms"`   // of one cycle
+	GCPauseMs       float64           `json:"gc_pause_ms"` // the longest
+	HeapMB          float64           `json:"heap_mb"`
+	Snapshots       []snapshotFigure  `json:"snapshots"` // by round
+}
+
+// snapshotFigure is a snapshot that is written to a file beside overwrites.
+type snapshotFigure struct {
+	FreezeUs     float64 `json:"freeze_us"`
+	MBs          float64 `json:"mb_per_second"`
+	Writes       float64 `json:"writes_per_second"`
+	Extra        float64 `json:"extra"` // memory, by keys and values, at most
+	BeforeP999Us float64 `json:"write_p999_us_before"`
+	DuringP999Us float64 `json:"write_p999_us_during"`
 }
 
 type loadFigure struct {
@@ -50,6 +57,16 @@ type churnFigure struct {
 	HeapMB float64           `json:"heap_mb"`
 }
 
+// residentAtStart is this program's own code and tables, which are no part of a store.
+var residentAtStart, _ = residentBytes(os.Getpid())
+
+// residentGrowth is by how many bytes the whole process has grown, after a collection.
+func residentGrowth() (float64, error) {
+	debug.FreeOSMemory()
+	now, err := residentBytes(os.Getpid())
+	return now - residentAtStart, err
+}
+
 func newStore() *store.Store {
 	s := store.New(store.MaxLimits())
 	for slot := range uint16(store.SlotCount) {
@@ -58,7 +75,7 @@ func newStore() *store.Store {
 	return s
 }
 
-// rounds times n operations and returns nanoseconds for each.
+// timed times n operations and returns nanoseconds for each.
 func timed(n int, op func(i int)) float64 {
 	start := time.Now()
 	for i := range n {
@@ -74,25 +91,15 @@ func fillAndMeasure(o options) (f storeFigure, err error) {
 		fillValue(op.Value, i)
 		s.Apply(keyOf(op.Key, i), &op)
 	})
-	runtime.GC()
-	debug.FreeOSMemory()
-	rss, err := residentBytes(os.Getpid())
+	rss, err := residentGrowth()
 	if err != nil {
 		return f, err
 	}
 	f.RSSBytesPerKey, f.Memory = rss/float64(o.keys), s.MemoryStats()
 
-	random := rand.New(rand.NewPCG(1, 2))
-	dst := make([]byte, 0, o.valueBytes)
-	if f.GetFloorNs, err = getFloor(o.keys, f.Memory.Items); err != nil {
+	if err := f.operations(s, o); err != nil {
 		return f, err
 	}
-	f.GetNs = timed(4_000_000, func(int) {
-		if _, _, ok := s.Get(keyOf(op.Key, random.IntN(o.keys)), op.Key, dst); !ok {
-			panic("a key is missing")
-		}
-	})
-	f.OverwriteNs = timed(4_000_000, func(int) { s.Apply(keyOf(op.Key, random.IntN(o.keys)), &op) })
 	scanned := 0
 	start := time.Now()
 	s.Scan(nil, nil, 0, 0, func(_, _ []byte, _ store.Meta) bool {
@@ -101,7 +108,61 @@ func fillAndMeasure(o options) (f storeFigure, err error) {
 	})
 	f.ScanMillion = float64(scanned) / time.Since(start).Seconds() / 1e6
 	f.collect()
-	return f, f.snapshot(s, o)
+	f.Snapshots = make([]snapshotFigure, o.rounds)
+	for i := range f.Snapshots {
+		if err := f.Snapshots[i].measure(s, o); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+// operations times gets and overwrites of random keys, in turns: a shared machine's memory is not as fast in one second as in the next.
+func (f *storeFigure) operations(s *store.Store, o options) error {
+	const turns, groups = 15, 10_000
+	bare, unmap, err := newBareArrays(o.keys, o.valueBytes)
+	if err != nil {
+		return err
+	}
+	dst := make([]byte, 0, o.valueBytes)
+	op := store.Op{Kind: store.OpSet, Value: make([]byte, o.valueBytes)}
+	get := func(p store.Place) {
+		if _, _, ok := s.Get(p.Slot, p.Key, dst); !ok {
+			panic("a key is missing")
+		}
+	}
+	overwrite := func(p store.Place) {
+		op.Key = p.Key
+		s.Apply(p.Slot, &op)
+	}
+	cold := func([]store.Place) {}
+	kinds := []struct {
+		ns   *float64
+		warm func([]store.Place)
+		do   func(store.Place)
+	}{
+		{&f.GetFloorNs, cold, func(p store.Place) { bare.get(p.Key, dst) }},
+		{&f.GetNs, cold, get}, {&f.GetManyNs, s.Warm, get},
+		{&f.OverwriteNs, cold, overwrite}, {&f.OverwriteManyNs, s.WarmForWrites, overwrite},
+	}
+	var keys [store.WarmMax][keyBytes]byte
+	var places [store.WarmMax]store.Place
+	took := make([][]float64, len(kinds))
+	for range turns {
+		for i, kind := range kinds {
+			took[i] = append(took[i], timed(groups, func(int) {
+				for j := range places {
+					places[j] = store.Place{Slot: keyOf(keys[j][:], rand.IntN(o.keys)), Key: keys[j][:]}
+				}
+				kind.warm(places[:])
+				for _, p := range places {
+					kind.do(p)
+				}
+			}))
+			*kind.ns = median(took[i]) / store.WarmMax
+		}
+	}
+	return unmap()
 }
 
 // collect measures garbage collections.
@@ -121,9 +182,12 @@ func (f *storeFigure) collect() {
 	f.HeapMB = float64(cpu[1].Value.Uint64()) / 1e6
 }
 
-// snapshot overwrites keys all the time, takes a snapshot in the midst of it and writes that out on another goroutine.
-func (f *storeFigure) snapshot(s *store.Store, o options) error {
+// measure overwrites keys all the time, takes a snapshot in the midst of it and writes that out on another goroutine.
+func (f *snapshotFigure) measure(s *store.Store, o options) error {
 	const window = 2 * time.Second
+	if err := os.RemoveAll(o.snapshotPath()); err != nil { // of the round before
+		return err
+	}
 	random := rand.New(rand.NewPCG(3, 4))
 	op := store.Op{Kind: store.OpSet, Key: make([]byte, keyBytes), Value: make([]byte, o.valueBytes)}
 	pace := newPace(o.writeRate)
@@ -140,7 +204,7 @@ func (f *storeFigure) snapshot(s *store.Store, o options) error {
 	for end := time.Now().Add(window); time.Now().Before(end); {
 		before = append(before, write())
 	}
-	f.WriteP999Us = percentile999(before)
+	f.BeforeP999Us = percentile999(before)
 
 	reserved := s.MemoryStats().Reserved
 	start := time.Now()
@@ -163,10 +227,10 @@ func (f *storeFigure) snapshot(s *store.Store, o options) error {
 		select {
 		case d := <-finished:
 			v.Close()
-			f.SnapshotMBs = float64(d.bytes) / 1e6 / d.took.Seconds()
-			f.SnapshotWrites = float64(len(during)) / d.took.Seconds()
-			f.SnapshotP999Us = percentile999(during)
-			f.SnapshotExtra = float64(most-reserved) / float64(s.Stats().Bytes)
+			f.MBs = float64(d.bytes) / 1e6 / d.took.Seconds()
+			f.Writes = float64(len(during)) / d.took.Seconds()
+			f.DuringP999Us = percentile999(during)
+			f.Extra = float64(most-reserved) / float64(s.Stats().Bytes)
 			return d.err
 		default:
 		}
@@ -255,9 +319,7 @@ func loadAndMeasure(o options) (f loadFigure, err error) {
 	if s.Stats().Keys != int64(o.keys) {
 		return f, fmt.Errorf("%d keys, want %d", s.Stats().Keys, o.keys)
 	}
-	runtime.GC()
-	debug.FreeOSMemory()
-	rss, err := residentBytes(os.Getpid())
+	rss, err := residentGrowth()
 	runtime.KeepAlive(s)
 	return loadFigure{Seconds: took.Seconds(), MBs: float64(info.Size()) / 1e6 / took.Seconds(), RSSBytesPerKey: rss / float64(o.keys)}, err
 }
@@ -292,9 +354,7 @@ func churnAndMeasure(o options) (f churnFigure, err error) {
 			}
 		}
 	}
-	runtime.GC()
-	debug.FreeOSMemory()
-	rss, err := residentBytes(os.Getpid())
+	rss, err := residentGrowth()
 	live := float64(s.Stats().Bytes)
 	f.LiveMB, f.RSSRatio = live/1e6, rss/live
 	var m runtime.MemStats

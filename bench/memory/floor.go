@@ -1,48 +1,42 @@
 package main
 
 import (
+	"encoding/binary"
 	"fmt"
+	"hash/maphash"
 	"math/bits"
+	"math/rand/v2"
 
 	"golang.org/x/sys/unix"
 )
 
-// indexBytesPerKey is what a key takes in the index by hash.
-const indexBytesPerKey = 7
-
-// getFloor is what memory alone makes a random get of so many keys take, in nanoseconds, here and now: a read within as much as the index takes,
-// which says where the item lies, and one within as much as items take. What the store has is the memory it was measured with: small pages or huge ones.
-func getFloor(keys int, itemBytes int64) (ns float64, err error) {
-	for _, bytes := range []int{keys * indexBytesPerKey, int(itemBytes)} {
-		read, err := dependentRead(bytes)
-		if err != nil {
-			return 0, err
-		}
-		ns += read
-	}
-	return ns, nil
+// bareArrays are less than any store with an index can be: a key's hash picks a number from one array, and that a value from another. No key is kept or
+// compared, none collides, nothing is locked. What a get takes here is what the machine's memory makes it take.
+type bareArrays struct {
+	numbers, values []byte
+	valueBytes      int
+	seed            maphash.Seed
 }
 
-// dependentRead returns the nanoseconds that a read takes whose address comes from the one before, at random places within bytes of memory, in
-// huge pages where the system has them.
-func dependentRead(bytes int) (ns float64, err error) {
-	const (
-		reads       = 2_000_000
-		line, small = 64, 4 << 10
-	)
-	memory, err := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+const numberBytes = 4
+
+// newBareArrays returns them, in huge pages where the system has those, and what gives their memory back.
+func newBareArrays(keys, valueBytes int) (a *bareArrays, unmap func() error, err error) {
+	memory, err := unix.Mmap(-1, 0, keys*(valueBytes+numberBytes), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
-		return 0, fmt.Errorf("mapping %d bytes: %w", bytes, err)
+		return nil, nil, fmt.Errorf("mapping memory for %d values: %w", keys, err)
 	}
-	defer unix.Munmap(memory)
 	_ = unix.Madvise(memory, adviceHuge)
-	for i := 0; i < len(memory); i += small {
-		memory[i] = 0 // so that there is memory
+	a = &bareArrays{values: memory[:keys*valueBytes], numbers: memory[keys*valueBytes:], valueBytes: valueBytes, seed: maphash.MakeSeed()}
+	fillValue(a.values, 1)
+	for i := range keys {
+		binary.LittleEndian.PutUint32(a.numbers[i*numberBytes:], uint32(rand.IntN(keys)))
 	}
-	lines, next := uint64(bytes/line), uint64(1)
-	took := timed(reads, func(int) {
-		at, _ := bits.Mul64(next, lines)
-		next = (next+uint64(memory[at*line]))*0xd1342543de82ef95 + 1 // all bytes are 0, which the processor can't know
-	})
-	return took, nil
+	return a, func() error { return unix.Munmap(memory) }, nil
+}
+
+func (a *bareArrays) get(key, dst []byte) []byte {
+	at, _ := bits.Mul64(maphash.Bytes(a.seed, key), uint64(len(a.numbers)/numberBytes))
+	number := int(binary.LittleEndian.Uint32(a.numbers[at*numberBytes:]))
+	return append(dst, a.values[number*a.valueBytes:][:a.valueBytes]...)
 }

@@ -10,21 +10,15 @@ import (
 	"time"
 )
 
-// redisFigure is what the same data costs in Redis.
-type redisFigure struct {
-	RSSBytesPerKey       float64 `json:"rss_bytes_per_key"`
-	LoadSeconds          float64 `json:"load_seconds"` // of an RDB file, from the start of the process until it answers
-	LoadedRSSBytesPerKey float64 `json:"loaded_rss_bytes_per_key"`
-}
-
 type redisServer struct {
+	o    options
 	cmd  *exec.Cmd
 	conn net.Conn
 	in   *bufio.Reader
 }
 
 // startRedis starts a server and waits until it answers, which is after it has read its RDB file.
-func startRedis(o options, path string) (*redisServer, error) {
+func startRedis(o options) (*redisServer, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // finds a free port
 	if err != nil {
 		return nil, err
@@ -32,7 +26,7 @@ func startRedis(o options, path string) (*redisServer, error) {
 	address := listener.Addr().String()
 	listener.Close()
 	_, port, _ := strings.Cut(address, ":")
-	r := &redisServer{cmd: exec.Command(path, "--bind", "127.0.0.1", "--port", port, "--dir", o.dir, "--save", "", "--appendonly", "no")}
+	r := &redisServer{o: o, cmd: exec.Command(o.redis, "--bind", "127.0.0.1", "--port", port, "--dir", o.dir, "--save", "", "--appendonly", "no")}
 	if err := r.cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -71,37 +65,24 @@ func (r *redisServer) stop() {
 	r.cmd.Wait()
 }
 
-func measureRedis(o options, path string) (f redisFigure, err error) {
-	r, err := startRedis(o, path)
-	if err != nil {
-		return f, err
-	}
-	defer func() { r.stop() }()
-	if err := r.fill(o); err != nil {
-		return f, err
-	}
-	if f.RSSBytesPerKey, err = r.residentPerKey(o); err != nil {
-		return f, err
-	}
-	if answer, err := r.call("SAVE"); err != nil || !strings.HasPrefix(answer, "+OK") {
-		return f, fmt.Errorf("SAVE: %q, %v", answer, err)
-	}
+// restart kills the server and returns the seconds from the start of its next process until that answers.
+func (r *redisServer) restart() (seconds float64, err error) {
 	r.stop()
-	start := time.Now()
-	if r, err = startRedis(o, path); err != nil {
-		r = &redisServer{cmd: exec.Command(path)}
-		return f, err
+	began := time.Now()
+	next, err := startRedis(r.o)
+	if err != nil {
+		return 0, err
 	}
-	f.LoadSeconds = time.Since(start).Seconds()
-	if answer, err := r.call("DBSIZE"); err != nil || strings.TrimSpace(answer) != fmt.Sprintf(":%d", o.keys) {
-		return f, fmt.Errorf("DBSIZE after a restart: %q, %v", answer, err)
+	*r, seconds = *next, time.Since(began).Seconds()
+	if answer, err := r.call("DBSIZE"); err != nil || strings.TrimSpace(answer) != fmt.Sprintf(":%d", r.o.keys) {
+		return 0, fmt.Errorf("DBSIZE after a restart: %q, %v", answer, err)
 	}
-	f.LoadedRSSBytesPerKey, err = r.residentPerKey(o)
-	return f, err
+	return seconds, nil
 }
 
-// fill writes all keys in pipelines of a thousand.
-func (r *redisServer) fill(o options) error {
+// fill writes all keys in pipelines of a thousand, and has them saved.
+func (r *redisServer) fill() error {
+	o := r.o
 	const pipeline = 1000
 	out := bufio.NewWriterSize(r.conn, 256<<10)
 	key, value := make([]byte, keyBytes), make([]byte, o.valueBytes)
@@ -122,10 +103,8 @@ func (r *redisServer) fill(o options) error {
 			}
 		}
 	}
+	if answer, err := r.call("SAVE"); err != nil || !strings.HasPrefix(answer, "+OK") {
+		return fmt.Errorf("SAVE: %q, %v", answer, err)
+	}
 	return nil
-}
-
-func (r *redisServer) residentPerKey(o options) (float64, error) {
-	rss, err := residentBytes(r.cmd.Process.Pid)
-	return rss / float64(o.keys), err
 }

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// report is everything measured; JSON names are for scripts. Of a part that was left out there is nil.
+type report struct {
+	Keys       int           `json:"keys"`
+	KeyBytes   int           `json:"key_bytes"`
+	ValueBytes int           `json:"value_bytes"`
+	Store      *storeFigure  `json:"store,omitempty"`
+	Load       *loadFigure   `json:"store_load,omitempty"`
+	Churn      *churnFigure  `json:"store_churn,omitempty"`
+	Node       *nodeFigure   `json:"node,omitempty"`
+	Redis      *serverFigure `json:"redis,omitempty"`
+}
+
+func (r *report) print() {
+	fmt.Printf("%d keys of %d bytes, values of %d\n", r.Keys, r.KeyBytes, r.ValueBytes)
+	if r.Store != nil {
+		r.printStore()
+	}
+	if r.Node != nil {
+		r.printNode()
+	}
+	if r.Redis != nil {
+		r.printRedis()
+	}
+}
+
+func (r *report) printStore() {
+	s := r.Store
+	table("the store alone")
+	row("resident bytes a key; over key and value", "%.0f; %.0f", s.RSSBytesPerKey, s.RSSBytesPerKey-float64(r.KeyBytes+r.ValueBytes))
+	row("resident by live data after churn", "%.3f of %.0f MB", r.Churn.RSSRatio, r.Churn.LiveMB)
+	row("random get, overwrite, insert, one at a time, ns", "%.0f, %.0f, %.0f", s.GetNs, s.OverwriteNs, s.InsertNs)
+	row("a get from two bare arrays, ns", "%.0f", s.GetFloorNs)
+	row("random get, overwrite, 32 at a time, ns each", "%.0f, %.0f", s.GetManyNs, s.OverwriteManyNs)
+	row("scan, million keys/s", "%.1f", s.ScanMillion)
+	row("collection: CPU ms, longest stop ms, heap MB", "%.1f, %.2f, %.0f", s.GCCPUMs, s.GCPauseMs, s.HeapMB)
+	of := medians(s.Snapshots)
+	row("snapshot: taking it, µs", "%.0f", of(func(f snapshotFigure) float64 { return f.FreezeUs }))
+	row("out and in, MB/s", "%.0f, %.0f", of(func(f snapshotFigure) float64 { return f.MBs }), r.Load.MBs)
+	row("during it: writes/s, memory more", "%.0f, %.1f %%", of(func(f snapshotFigure) float64 { return f.Writes }),
+		of(func(f snapshotFigure) float64 { return 100 * f.Extra }))
+	row("p99.9 of a write before and during it, µs", "%.1f, %.1f", of(func(f snapshotFigure) float64 { return f.BeforeP999Us }),
+		of(func(f snapshotFigure) float64 { return f.DuringP999Us }))
+}
+
+func (r *report) printNode() {
+	n := r.Node
+	table("a node")
+	n.print()
+	row("restart right after it was filled, s", "%.2f", n.BusyRestartSeconds)
+	of := medians(n.Snapshots)
+	row("snapshot under load: s, memory more", "%.1f, %.1f %%", of(func(f busyFigure) float64 { return f.Seconds }),
+		of(func(f busyFigure) float64 { return 100 * f.Extra }))
+	row("writes/s before and during it", "%.0f, %.0f", of(func(f busyFigure) float64 { return f.Before.PerSecond }),
+		of(func(f busyFigure) float64 { return f.During.PerSecond }))
+	row("p99.9 of a write before and during it, ms", "%.1f, %.1f", of(func(f busyFigure) float64 { return f.Before.P999Ms }),
+		of(func(f busyFigure) float64 { return f.During.P999Ms }))
+}
+
+func (r *report) printRedis() {
+	table("Redis")
+	r.Redis.print()
+	row("its restart by the node's", "%.2f ×", median(r.Redis.RestartSeconds)/median(r.Node.RestartSeconds))
+	if r.Store != nil {
+		row("the store's resident memory by Redis's", "%.2f ×", r.Store.RSSBytesPerKey/r.Redis.RSSBytesPerKey)
+	}
+}
+
+func (f *serverFigure) print() {
+	row("resident bytes a key, filled and restarted", "%.0f, %.0f", f.RSSBytesPerKey, f.RestartedRSSBytesPerKey)
+	row("restart at rest, s", "%.2f", median(f.RestartSeconds))
+}
+
+const whatWidth, figureWidth = 48, 18
+
+func table(title string) {
+	fmt.Println()
+	row(title, "")
+	row(strings.Repeat("-", whatWidth), "%s", strings.Repeat("-", figureWidth))
+}
+
+func row(what, format string, figures ...any) {
+	fmt.Printf("| %-*s | %-*s |\n", whatWidth, what, figureWidth, fmt.Sprintf(format, figures...))
+}
+
+func median(figures []float64) float64 { return slices.Sorted(slices.Values(figures))[len(figures)/2] }
+
+// medians returns a function for the median of any one figure of the rounds.
+func medians[Round any](rounds []Round) func(func(Round) float64) float64 {
+	return func(figure func(Round) float64) float64 {
+		var figures []float64
+		for _, r := range rounds {
+			figures = append(figures, figure(r))
+		}
+		return median(figures)
+	}
+}
