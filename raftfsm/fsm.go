@@ -119,6 +119,11 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // hold in memory: there an error stops the replica.
 func (f *fsm) Restore(source io.ReadCloser) error {
 	defer source.Close()
+	return f.load(source)
+}
+
+// load makes a snapshot's state the machine's, or after an error leaves that as it was.
+func (f *fsm) load(source io.Reader) error {
 	if f.halted {
 		return ErrStopped
 	}

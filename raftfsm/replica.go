@@ -185,7 +185,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	config := r.raftConfig()
 	f := &fsm{machine: r.newMachine(), log: stores.Log, halt: r.halted, pace: r.host.snapshotPace}
 	// What is whole on the disk and yet refused by the machine is left to raft, which says so and tries the one before.
-	if err := stores.Restore(func(state io.Reader) { config.NoSnapshotRestoreOnStart = f.Restore(io.NopCloser(state)) == nil }); err != nil {
+	if err := stores.ReconcileAndLoad(func(state io.Reader) { config.NoSnapshotRestoreOnStart = f.load(state) == nil }); err != nil {
 		return nil, err
 	}
 	if !r.joining.Load() {

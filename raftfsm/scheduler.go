@@ -117,7 +117,7 @@ const (
 )
 
 // A large state is written sooner where that disturbs nobody: once its log has grown by restPart of it, and no key of the node has been written for restPause.
-// A start takes some six times as long for a byte of the log as for one of a snapshot.
+// A start takes several times as long for a byte of the log as for one of a snapshot.
 const (
 	restPart  = 16
 	restPause = 5 * time.Second

@@ -92,11 +92,11 @@ func (r *Replica) Close() error {
 //
 // Then the replica must reach its minimum index, else ErrReplicaBehind; and its term must be at least that of its log and
 // snapshots, which were written after it, else ErrVoteRecordDamaged.
-func (r *Replica) Reconcile() error { return r.Restore(func(io.Reader) {}) }
+func (r *Replica) Reconcile() error { return r.ReconcileAndLoad(func(io.Reader) {}) }
 
-// Restore is Reconcile for a start, which so reads the newest snapshot once and not twice: load gets its state while it is checked. It is whole
+// ReconcileAndLoad is Reconcile for a start, which so reads the newest snapshot once and not twice: load gets its state while it is checked. It is whole
 // where the reader ends with io.EOF, and is then the first that Snapshots lists; after another error load is called for the one before, if there is one.
-func (r *Replica) Restore(load func(state io.Reader)) error {
+func (r *Replica) ReconcileAndLoad(load func(state io.Reader)) error {
 	if err := r.reconcile(load); err != nil {
 		return fmt.Errorf("%s must not start: %w", r.who, err)
 	}
