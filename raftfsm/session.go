@@ -362,23 +362,23 @@ func (t *sessionTable) evict(p int32) {
 	t.evictions++
 }
 
-// lookUp says what is known of a write of a session in use. done: its result is there. Else, without a refusal, it was never
+// lookUp says what is known of a write of a session in use. done is its record, if that is there. Else, without a refusal, it was never
 // done, and its result is to be kept at that place.
-func (t *sessionTable) lookUp(s *session, request uint64) (result store.Result, done bool, at int, refused refusal) {
+func (t *sessionTable) lookUp(s *session, request uint64) (done *record, at int, refused refusal) {
 	at, found := s.find(request)
 	switch {
 	case request < s.lowest:
-		return result, false, 0, refusedForgotten
+		return nil, 0, refusedForgotten
 	case found:
 		r := &s.kept()[at]
 		if r.flags&recordCutShort != 0 {
-			return result, false, 0, refusedForgotten
+			return nil, 0, refusedForgotten
 		}
-		return s.result(r), true, at, refusedNot
+		return r, at, refusedNot
 	case request <= s.forgotten:
-		return result, false, 0, refusedForgotten
+		return nil, 0, refusedForgotten
 	}
-	return result, false, at, refusedNot
+	return nil, at, refusedNot
 }
 
 // keep adds the result of a write at the place that lookUp named, and makes room: first of the session's own records, then

@@ -598,8 +598,8 @@ func TestSessionsAllocateNothing(t *testing.T) {
 		if why != refusedNot {
 			t.Fatal(why.err(0, 1))
 		}
-		_, done, at, why := table.lookUp(s, request)
-		if done || why != refusedNot {
+		done, at, why := table.lookUp(s, request)
+		if done != nil || why != refusedNot {
 			t.Fatal("known already")
 		}
 		table.keep(s, at, request, 1, &result)

@@ -203,7 +203,7 @@ func (m *shardMachine) applyOps(s *store.Store, ent *entry) (any, error) {
 		}
 		slot := places[i%store.WarmMax].Slot
 		if op.row == noRow || knownbad.RetryTable {
-			r.results[i] = m.applyOp(s, slot, &op.Op)
+			m.applyOp(s, slot, &op.Op, &r.results[i])
 			continue
 		}
 		if why := m.applyOnce(s, ent, op, slot, &r.results[i]); why != refusedNot {
@@ -216,15 +216,15 @@ func (m *shardMachine) applyOps(s *store.Store, ent *entry) (any, error) {
 	return r, nil
 }
 
-func (m *shardMachine) applyOp(s *store.Store, slot uint16, op *store.Op) store.Result {
+func (m *shardMachine) applyOp(s *store.Store, slot uint16, op *store.Op, result *store.Result) {
 	if op.Batch != nil {
 		if _, _, crosses := CrossSlot(op.Batch); crosses { // a server has refused it before
-			return store.Result{Status: store.StatusInvalid}
+			result.Status = store.StatusInvalid
+			return
 		}
 	}
-	result := s.Apply(slot, op)
+	s.ApplyInto(result, slot, op)
 	m.rot(s, op.Key)
-	return result
 }
 
 // CrossSlot names two keys of a batch that are not of one slot, if there are any. Such a batch is invalid: a slot may move to
@@ -268,17 +268,17 @@ func (m *shardMachine) applyOnce(s *store.Store, ent *entry, op *sessionOp, slot
 	if f.session == nil {
 		return f.refused
 	}
-	known, done, at, why := t.lookUp(f.session, op.Session.Request)
+	known, at, why := t.lookUp(f.session, op.Session.Request)
 	switch {
 	case why != refusedNot:
 		return why
-	case done:
-		if *result = known; !answers(&known, &op.Op) {
+	case known != nil:
+		if *result = f.session.result(known); !answers(result, &op.Op) {
 			*result = store.Result{Status: store.StatusInvalid}
 		}
 		return refusedNot
 	}
-	*result = m.applyOp(s, slot, &op.Op)
+	m.applyOp(s, slot, &op.Op, result)
 	// A slot that is another shard's was not asked: the write goes on to that one.
 	if result.Status != store.StatusNotOwned {
 		t.keep(f.session, at, op.Session.Request, slot, result)

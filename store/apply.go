@@ -9,69 +9,86 @@ import (
 
 // Apply carries out one op on a key of slot. A write steps the version counter by one and gives the key that
 // version; a refused op and a lost condition change nothing. All keys of a batch are of the slot. Writer only.
-func (s *Store) Apply(slot uint16, op *Op) Result {
+func (s *Store) Apply(slot uint16, op *Op) (result Result) {
+	s.ApplyInto(&result, slot, op)
+	return result
+}
+
+// ApplyInto is Apply for who has a place for the result, which is zero. A structure that was just filled in field by field can't be copied
+// until those writes have reached the cache, so nothing on this path returns one.
+func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 	if op.Kind == OpBatch {
-		return s.applyBatch(slot, op.Batch)
+		*result = s.applyBatch(slot, op.Batch)
+		return
 	}
 	valueBytesMax := s.valueBytesMax(op)
-	if status := s.admit(op, valueBytesMax); status != StatusOK {
-		return Result{Status: status}
+	if result.Status = s.admit(op, valueBytesMax); result.Status != StatusOK {
+		return
 	}
 	t := s.tables.of(slot)
 	if t == nil {
-		return Result{Status: StatusNotOwned}
+		result.Status = StatusNotOwned
+		return
 	}
 	prefetch.Value(t.tableState) // where the write is counted, in the end
 	hash := s.index.Hash(op.Key)
 	var held record // it may have expired
 	var current *record
-	if ref := s.index.Find(&t.keys, hash, op.Key); ref != 0 {
-		s.items.read(ref, &held)
-		if !over(s.endOfLocked(&held), s.time) {
-			current = &held
-		}
+	if s.findLocked(t, hash, op.Key, &held) && !over(s.endOfLocked(&held), s.time) {
+		current = &held
 	}
-	result := describe(op, current)
-	o := workOut(op, current, s.time, valueBytesMax, s.digits[:0])
-	result.Status, result.Number = o.status, o.number
+	result.describe(op, current)
+	var o outcome
+	result.Status = o.workOut(op, current, s.time, valueBytesMax, s.digits[:0])
 	switch o.effect {
+	case effectNone:
+		return
 	case effectWrite:
-		if status := s.admitsWrite(t, slot, op, &o, &held, current); status != StatusOK {
-			result.Status, result.Number = status, 0
-			return result
-		}
-		if current == nil && held.ref != 0 && t.attached > 0 {
-			s.endAttached(t, &held)
-		}
-		next := record{key: op.Key, value: o.value, life: o.life, slot: slot}
-		if s.history != nil {
-			s.note(&next, o.tail, current, LastIndex)
-		}
-		s.write(t, hash, &held, &next, o.tail)
-		result.Version = s.version
+		result.Status = s.applyWrite(t, slot, hash, op, &o, &held, current)
 	case effectRemove:
-		if s.due = s.due[:0]; t.attached > 0 {
-			s.due = s.attached(s.due, t, slot, op.Key)
-		}
-		if len(s.due) > 0 && op.Condition == CondAlone {
-			result.Status = StatusConditionNotMet
-			return result
-		}
-		if s.history != nil {
-			s.noteDue(ChangeDelete, false)
-			s.noteGone(ChangeDelete, current, LastIndex)
-		}
-		s.mu.Lock()
-		s.version++
-		s.noteWriteLocked(t, slot, hash, op.Key)
-		s.removeDueLocked(t)
-		s.removeLocked(t, hash, current)
-		s.compactLocked()
-		s.mu.Unlock()
-		s.compactAfter(len(s.due))
-		result.Version = s.version
+		result.Status = s.applyRemove(t, hash, op, current)
 	}
-	return result
+	if result.Status == StatusOK {
+		result.Version, result.Number = s.version, o.number
+	}
+}
+
+func (s *Store) applyWrite(t *table, slot uint16, hash uint64, op *Op, o *outcome, held, current *record) Status {
+	if status := s.admitsWrite(t, slot, op, o, held, current); status != StatusOK {
+		return status
+	}
+	if current == nil && held.ref != 0 && t.attached > 0 {
+		s.endAttached(t, held)
+	}
+	var next record
+	next.key, next.value, next.life, next.slot = op.Key, o.value, o.life, slot // a literal would be made aside, and copied
+	if s.history != nil {
+		s.note(&next, o.tail, current, LastIndex)
+	}
+	s.write(t, hash, held, &next, o.tail)
+	return StatusOK
+}
+
+func (s *Store) applyRemove(t *table, hash uint64, op *Op, current *record) Status {
+	if s.due = s.due[:0]; t.attached > 0 {
+		s.due = s.attached(s.due, t, current.slot, op.Key)
+	}
+	if len(s.due) > 0 && op.Condition == CondAlone {
+		return StatusConditionNotMet
+	}
+	if s.history != nil {
+		s.noteDue(ChangeDelete, false)
+		s.noteGone(ChangeDelete, current, LastIndex)
+	}
+	s.mu.Lock()
+	s.version++
+	s.noteWriteLocked(t, current.slot, hash, op.Key)
+	s.removeDueLocked(t)
+	s.removeLocked(t, hash, current)
+	s.compactLocked()
+	s.mu.Unlock()
+	s.compactAfter(len(s.due))
+	return StatusOK
 }
 
 // admitsWrite refuses what has no room: in the store, or with the key's lease.
@@ -117,18 +134,17 @@ func (s *Store) fits(op *Op, valueBytesMax int) Status {
 }
 
 // describe fills in the key's state before the op, which is also its state after an op that writes nothing.
-func describe(op *Op, current *record) Result {
+func (r *Result) describe(op *Op, current *record) {
 	if current == nil {
-		return Result{}
+		return
 	}
-	result := Result{Version: current.version, Existed: true, PreviousVersion: current.version}
+	r.Version, r.Existed, r.PreviousVersion = current.version, true, current.version
 	if op.returnsValue() {
-		result.HasPrevious, result.Previous = true, current.value
+		r.HasPrevious, r.Previous = true, current.value
 		if current.large == 0 { // large values are never modified
-			result.Previous = bytes.Clone(current.value)
+			r.Previous = bytes.Clone(current.value)
 		}
 	}
-	return result
 }
 
 // Reap removes at most limit keys of slot whose expiry time is at most cutoff and at most the store's time,

@@ -253,9 +253,10 @@ func (w *batchWork) do(op *Op, resultBytesMax int) Result {
 			return Result{Status: StatusAnswerFull}
 		}
 	}
-	result := describe(op, current)
-	o := workOut(op, current, s.time, valueBytesMax, nil)
-	result.Status, result.Number = o.status, o.number
+	var o outcome
+	result := Result{Status: o.workOut(op, current, s.time, valueBytesMax, nil)}
+	result.Number = o.number
+	result.describe(op, current)
 	if o.effect == effectNone {
 		if op.Kind == OpGet && current != nil {
 			s.recency.noteRead(k.hash)

@@ -381,6 +381,7 @@ func forBatches(b *testing.B, warm func(*store.Store, []store.Place), do func(*s
 				for i := range places {
 					places[i].Key = make([]byte, 16)
 				}
+				b.ResetTimer()
 				for i := 0; i < b.N; {
 					for j := range places[:batch] {
 						places[j].Slot = benchKey(places[j].Key, anyOf(i, keys))

@@ -10,7 +10,9 @@ func (s *Store) KeepHistory(h *History) {
 // note stages a write that is about to be done, next.value followed by tail, as the change with an index at the next version. It comes
 // before, since what is written may be part of what the write frees.
 func (s *Store) note(next *record, tail []byte, current *record, index uint32) {
-	c := Change{Kind: ChangeSet, Position: Position{s.version + 1, index}, Time: s.time, Key: next.key, Value: next.value, ExpiresAt: max(next.expiresAt, 0)}
+	var c Change // not a literal: see applyWrite
+	c.Kind, c.Position, c.Time = ChangeSet, Position{s.version + 1, index}, s.time
+	c.Key, c.Value, c.ExpiresAt = next.key, next.value, max(next.expiresAt, 0)
 	c.precededBy(current)
 	s.history.stage(&c, tail)
 }

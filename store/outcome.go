@@ -17,7 +17,6 @@ const (
 
 // outcome is an op worked out against the current state of its key, before anything is written.
 type outcome struct {
-	status Status
 	effect effect
 	value  []byte // the op's, the current record's, or digits
 	tail   []byte // follows value: OpAppend
@@ -25,47 +24,56 @@ type outcome struct {
 	number int64
 }
 
-func refused(status Status) outcome {
-	return outcome{status: status}
-}
-
-func written(value []byte, l life) outcome {
-	return outcome{status: StatusOK, effect: effectWrite, value: value, life: l}
+func (o *outcome) write(value []byte, l life) {
+	o.effect, o.value, o.life = effectWrite, value, l
 }
 
 // workOut decides what op does to a key that is now current, nil if it is missing or expired. The op is
 // valid, and its own key and value are within limits. It reads nothing but its arguments: this is the
-// whole of what replicas must agree on. A number is written into digits, where that has room.
-func workOut(op *Op, current *record, now Time, valueBytesMax int, digits []byte) outcome {
+// whole of what replicas must agree on. The outcome is zero before, and stays so unless the status is StatusOK.
+// A number is written into digits, where that has room.
+func (o *outcome) workOut(op *Op, current *record, now Time, valueBytesMax int, digits []byte) Status {
 	if !conditionMet(op, current) {
-		return refused(StatusConditionNotMet)
+		return StatusConditionNotMet
 	}
 	switch op.Kind {
 	case OpSet:
-		return written(op.Value, lifeOfSet(op, current, now))
+		o.write(op.Value, lifeOfSet(op, current, now))
 	case OpAttach:
-		return written(op.Value, attachedTo(op.Lease))
+		o.write(op.Value, attachedTo(op.Lease))
 	case OpIncrement:
-		return increment(op, current, digits)
+		return o.increment(op, current, digits)
 	case OpAppend:
-		return appendValue(op, current, valueBytesMax)
+		return o.append(op, current, valueBytesMax)
+	default:
+		if current == nil {
+			return StatusNotFound
+		}
+		o.ofExisting(op, current, now)
 	}
-	if current == nil {
-		return refused(StatusNotFound)
-	}
+	return StatusOK
+}
+
+// ofExisting is workOut for the kinds that need their key.
+func (o *outcome) ofExisting(op *Op, current *record, now Time) {
 	switch op.Kind {
 	case OpDelete:
-		return outcome{status: StatusOK, effect: effectRemove}
+		o.effect = effectRemove
 	case OpCompareAndSet:
-		return written(op.Value, current.life)
+		o.write(op.Value, current.life)
 	case OpExpire:
-		return written(current.value, life{expiresAt: now.after(op.TTL)})
+		o.write(current.value, life{expiresAt: now.after(op.TTL)})
 	case OpPersist:
-		return persist(current)
-	case OpGet:
-		return get(current, now)
+		if current.expiresAt != 0 {
+			o.write(current.value, life{})
+			o.number = 1
+		}
+	case OpGet: // its value is in Result.describe
+		if current.expiresAt > 0 { // of an attached key the batch knows
+			o.number = int64(current.expiresAt - now)
+		}
 	default: // OpTouch, the last kind that Validate lets pass
-		return written(current.value, current.life)
+		o.write(current.value, current.life)
 	}
 }
 
@@ -102,23 +110,23 @@ func lifeOfSet(op *Op, current *record, now Time) life {
 	return life{}
 }
 
-func increment(op *Op, current *record, digits []byte) outcome {
+func (o *outcome) increment(op *Op, current *record, digits []byte) Status {
 	var number int64
 	var kept life
 	if current != nil {
 		parsed, ok := parseDecimal(current.value)
 		if !ok {
-			return refused(StatusNotInteger)
+			return StatusNotInteger
 		}
 		number, kept = parsed, current.life
 	}
 	if (op.Delta > 0 && number > math.MaxInt64-op.Delta) || (op.Delta < 0 && number < math.MinInt64-op.Delta) {
-		return refused(StatusOverflow)
+		return StatusOverflow
 	}
 	number += op.Delta
-	o := written(strconv.AppendInt(digits, number, 10), kept)
+	o.write(strconv.AppendInt(digits, number, 10), kept)
 	o.number = number
-	return o
+	return StatusOK
 }
 
 // parseDecimal accepts exactly what increment writes: no sign +, no leading zero, no -0, no space. So a
@@ -136,7 +144,7 @@ func parseDecimal(text []byte) (int64, bool) {
 	return number, bytes.Equal(text, strconv.AppendInt(canonical[:0], number, 10))
 }
 
-func appendValue(op *Op, current *record, valueBytesMax int) outcome {
+func (o *outcome) append(op *Op, current *record, valueBytesMax int) Status {
 	var old []byte
 	var kept life
 	if current != nil {
@@ -144,29 +152,10 @@ func appendValue(op *Op, current *record, valueBytesMax int) outcome {
 	}
 	length := len(old) + len(op.Value)
 	if length > valueBytesMax {
-		return refused(StatusTooLarge)
+		return StatusTooLarge
 	}
-	o := written(old, kept)
+	o.write(old, kept)
 	o.tail = op.Value
 	o.number = int64(length)
-	return o
-}
-
-// get's value is what describe returns.
-func get(current *record, now Time) outcome {
-	o := outcome{status: StatusOK}
-	if current.expiresAt > 0 { // of an attached key the batch knows
-		o.number = int64(current.expiresAt - now)
-	}
-	return o
-}
-
-// persist writes nothing where there is no TTL to remove.
-func persist(current *record) outcome {
-	if current.expiresAt == 0 {
-		return outcome{status: StatusOK}
-	}
-	o := written(current.value, life{})
-	o.number = 1
-	return o
+	return StatusOK
 }

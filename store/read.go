@@ -31,7 +31,7 @@ func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool
 		s.mu.RUnlock()
 		return dst, Meta{}, false
 	}
-	if sampled() {
+	if s.countRead() {
 		s.noteReadLocked(t, slot, hash, key)
 	}
 	var r record
@@ -52,20 +52,28 @@ func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool
 
 // lookUpLocked fills in the item of a key, valid while the lock is held, unless it is absent. It has the expiry time that readers are to see.
 func (s *Store) lookUpLocked(t *table, hash uint64, key []byte, r *record) Presence {
-	ref := s.index.Find(&t.keys, hash, key)
-	if ref == 0 {
+	if !s.findLocked(t, hash, key, r) {
 		return Absent
 	}
-	s.items.read(ref, r)
 	if r.expiresAt = s.endOfLocked(r); over(r.expiresAt, s.time) {
 		return Expired
 	}
 	return Present
 }
 
+// findLocked fills in the item that a table holds of a key, if there is one. The writer needs no lock for it.
+func (s *Store) findLocked(t *table, hash uint64, key []byte, r *record) bool {
+	ref := s.index.Find(&t.keys, hash, key)
+	if ref == 0 {
+		return false
+	}
+	s.items.read(ref, r)
+	return true
+}
+
 // Peek is Get without the value.
 func (s *Store) Peek(slot uint16, key []byte) (Meta, bool) {
-	if sampled() {
+	if s.countRead() {
 		s.mu.RLock()
 		if t := s.tables.of(slot); t != nil {
 			s.noteReadLocked(t, slot, s.index.Hash(key), key)

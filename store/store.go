@@ -15,6 +15,9 @@ import (
 type Store struct {
 	limits Limits
 
+	// reads is of all slots. It lies beside mu, to which a reader writes anyway.
+	reads atomic.Uint64
+
 	// mu guards all below. Only the writer modifies, so it reads without the lock; views is the
 	// exception, since View.Close comes from elsewhere.
 	mu      lock
@@ -43,9 +46,8 @@ type Store struct {
 
 	searchFrom atomic.Pointer[searchPlace] // where FirstToExpire goes on; nil: at the first
 
-	// hot and largest have locks of their own, recency needs none; reads is of all slots, see slotUse.
+	// hot and largest have locks of their own, recency needs none.
 	recency recency
-	reads   atomic.Uint64
 	hot     sketch
 	largest largest
 	rotated rotated

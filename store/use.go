@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -51,13 +50,14 @@ type HotKey struct {
 	Reads, Writes, Error uint64
 }
 
-// sampled draws whether a read is sampled.
-func sampled() bool { return rand.Uint32()&(sampleEvery-1) == 0 }
+// countRead counts one, and draws whether it is sampled. The count is hashed: of every 64th, keys that are read in turn might show always or never.
+func (s *Store) countRead() (sampled bool) {
+	return fold(s.reads.Add(1)*hashSeed, hashLow)&(sampleEvery-1) == 0
+}
 
 // noteRead counts a read of a key that was sampled. The key's slot is owned. Under the lock, for reading.
 func (s *Store) noteReadLocked(t *table, slot uint16, hash uint64, key []byte) {
 	t.use.reads.Add(sampleEvery)
-	s.reads.Add(sampleEvery)
 	s.hot.offer(hash, slot, key, sampleEvery, 0)
 }
 
@@ -69,7 +69,7 @@ func (s *Store) noteWriteLocked(t *table, slot uint16, hash uint64, key []byte) 
 	}
 }
 
-// Reads returns how many keys were read since ever, estimated from samples. Writes are Version's.
+// Reads returns how many keys were read since ever. Writes are Version's.
 func (s *Store) Reads() uint64 { return s.reads.Load() }
 
 // rotateSlice is how many slots Rotate looks at while it holds the lock.

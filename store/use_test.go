@@ -161,7 +161,7 @@ func BenchmarkNoteRead(b *testing.B) {
 	}
 	b.ResetTimer()
 	for i := range b.N {
-		if sampled() {
+		if s.countRead() {
 			key := keys[i*0x9e3779b1&(len(keys)-1)]
 			s.noteReadLocked(t, 1, uint64(i)*0x9e3779b97f4a7c15, key)
 		}

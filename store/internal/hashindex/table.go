@@ -22,7 +22,6 @@
 package hashindex
 
 import (
-	"bytes"
 	"encoding/binary"
 	"hash/maphash"
 	"math/bits"
@@ -113,13 +112,6 @@ func homeOf(hash uint64, n int) int {
 	return int(uint64(uint32(hash>>8)) * uint64(n) >> 32)
 }
 
-// matches returns a mask with the lowest bit of byte i set where tag i may be the one wanted; a rare bit is wrong.
-func matches(word uint64, tag byte) uint64 {
-	const low, high = 0x0101010101010101, 0x8080808080808080
-	x := word ^ low*uint64(tag)
-	return (x - low) &^ x & high
-}
-
 // Find returns the reference of a key, 0 if there is none.
 func (x *Index) Find(t *Table, hash uint64, key []byte) arena.Ref {
 	ref, _, _ := x.find(t, hash, key)
@@ -136,19 +128,10 @@ func (x *Index) find(t *Table, hash uint64, key []byte) (ref arena.Ref, block []
 	tag := tagOf(hash)
 	start := homeOf(hash, len(block)/bucketBytes) * bucketBytes
 	for bucket := start; ; {
-		b := block[bucket : bucket+bucketBytes : bucket+bucketBytes]
-		for m := matches(binary.LittleEndian.Uint64(b), tag); m != 0; m &= m - 1 {
-			i := bits.TrailingZeros64(m) / 8
-			ref := refAt(b, i)
-			if b[i] == tag && string(x.keys.KeyForUse(ref)) == string(key) {
-				return ref, block, bucket + refsAt + 4*i
-			}
-		}
-		for m := matches(uint64(binary.LittleEndian.Uint32(b[8:])), tag) & 0xffffffff; m != 0; m &= m - 1 {
-			i := 8 + bits.TrailingZeros64(m)/8
-			ref := refAt(b, i)
-			if b[i] == tag && string(x.keys.KeyForUse(ref)) == string(key) {
-				return ref, block, bucket + refsAt + 4*i
+		b := (*Bucket)(block[bucket:])
+		for m := b.match(tag); m != 0; m = m.rest() {
+			if ref := refAt(b[:], m.first()); string(x.keys.KeyForUse(ref)) == string(key) {
+				return ref, block, bucket + refsAt + 4*m.first()
 			}
 		}
 		if binary.LittleEndian.Uint16(b[passedAt:]) == 0 {
@@ -181,11 +164,33 @@ func (x *Index) Home(t *Table, hash uint64) *Bucket {
 
 // Likely returns the first reference that may be the one of a hash, nearly always the right one where the key is there; 0: there is none.
 func (b *Bucket) Likely(hash uint64) arena.Ref {
-	if i := bytes.IndexByte(b[:bucketEntries], tagOf(hash)); i >= 0 {
-		return refAt(b[:], i)
+	if m := b.match(tagOf(hash)); m != 0 {
+		return refAt(b[:], m.first())
 	}
 	return 0
 }
+
+// matches are some of a bucket's entries: bit 8i stands for entry i, bit 8i+1 for entry 8+i.
+type matches uint64
+
+// match compares all tags at once, and without a branch: where an entry lies can't be foreseen.
+func (b *Bucket) match(tag byte) matches {
+	all := 0x0101010101010101 * uint64(tag)
+	return matches(zeros(binary.LittleEndian.Uint64(b[:])^all)>>7 | zeros(binary.LittleEndian.Uint64(b[8:])^all)<<32>>38)
+}
+
+// zeros has the highest bit of those bytes set that are 0 in x (Warren, Hacker's Delight, 6-1).
+func zeros(x uint64) uint64 {
+	const low = 0x7f7f7f7f7f7f7f7f
+	return ^(x&low + low | x | low)
+}
+
+func (m matches) first() int {
+	bit := bits.TrailingZeros64(uint64(m))
+	return bit>>3 | bit&1<<3
+}
+
+func (m matches) rest() matches { return m & (m - 1) }
 
 func refAt(bucket []byte, i int) arena.Ref {
 	return arena.Ref(binary.LittleEndian.Uint32(bucket[refsAt+4*i:]))
