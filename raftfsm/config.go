@@ -96,7 +96,7 @@ type SnapshotConfig struct {
 	// log is kept back to the snapshot before the last, so between one and two times LogBytes.
 	TrailingEntries uint64
 	// BytesPerSecond bounds the writing of snapshots on the whole node, so that the log has the disk and the callers the
-	// processor. Default 64 MiB. They are written more slowly while the log grows slowly, see snapshotPace.
+	// processor. Default 512 MiB, which only a large shard under the heaviest writes comes to: see snapshotPace.
 	BytesPerSecond int
 	// Parallel is how many replicas of a node are written at once. Default 1.
 	Parallel int
@@ -138,7 +138,7 @@ func (c *Config) withDefaults() (Config, error) {
 	d.Proposer.EnqueueTimeout = cmp.Or(d.Proposer.EnqueueTimeout, 2*time.Second)
 	d.Snapshots.TrailingEntries = cmp.Or(d.Snapshots.TrailingEntries, 100)
 	d.Snapshots.LogEntries = cmp.Or(d.Snapshots.LogEntries, 200_000)
-	d.Snapshots.BytesPerSecond = cmp.Or(d.Snapshots.BytesPerSecond, 64<<20)
+	d.Snapshots.BytesPerSecond = cmp.Or(d.Snapshots.BytesPerSecond, 512<<20)
 	d.Snapshots.Parallel = cmp.Or(d.Snapshots.Parallel, 1)
 	d.Snapshots.CheckEvery = cmp.Or(d.Snapshots.CheckEvery, time.Second)
 	d.Reaping.Every = cmp.Or(d.Reaping.Every, 100*time.Millisecond)

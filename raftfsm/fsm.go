@@ -29,6 +29,8 @@ type machine interface {
 // frozen is a machine's state at one index.
 type frozen interface {
 	persist(w io.Writer) error
+	// sharedBytes is how much of it is not a copy yet, and becomes one as it is overwritten.
+	sharedBytes() int64
 	release()
 }
 
@@ -149,7 +151,7 @@ type fsmSnapshot struct {
 func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	var out io.Writer = sink
 	if f := s.fsm; f.pace != nil {
-		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log}
+		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log, haste: haste(s.state.sharedBytes())}
 	}
 	if err := s.state.persist(out); err != nil {
 		return errors.Join(err, sink.Cancel())

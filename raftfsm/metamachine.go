@@ -230,7 +230,9 @@ func (m *metaMachine) freeze(index uint64) (frozen, error) {
 }
 
 func (f frozenMeta) persist(w io.Writer) error { return msgpack.NewEncoder(w).Encode(f.record) }
-func (f frozenMeta) release()                  {}
+func (f frozenMeta) sharedBytes() int64        { return 0 }
+
+func (f frozenMeta) release() {}
 
 // metaSnapshotBytesMax bounds what a meta snapshot may make a node allocate: 256 shards and thousands of nodes
 // take far less.

@@ -58,6 +58,8 @@ func (m *shardMachine) freeze(index uint64) (frozen, error) {
 	return &frozenShard{shard: m.shard, index: index, view: m.store.Load().Freeze(), sessions: m.sessions.freeze()}, nil
 }
 
+func (f *frozenShard) sharedBytes() int64 { return f.view.Stats().Bytes }
+
 func (f *frozenShard) release() { f.view.Close() }
 
 // stepItems items and slots of a snapshot are written before whoever else can run goes first: some fifty microseconds' work. A goroutine that never waits keeps its processor for

@@ -154,15 +154,19 @@ func TestSnapshotsLeaveRoomForOthers(t *testing.T) {
 func TestSnapshotPaceFollowsTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const mib = 1 << 20
-		p, logged := newSnapshotPace(64*mib), uint64(0)
+		p, logged := newSnapshotPace(512*mib), uint64(0)
 		for _, c := range []struct {
 			grown uint64
 			short bool
+			state int64
 			want  float64
-		}{{0, false, 64 * mib}, {100, false, 16 * mib}, {10 * mib, false, 20 * mib}, {50 * mib, false, 64 * mib}, {100, true, 64 * mib}} {
+		}{
+			{0, false, mib, 64 * mib}, {100, false, mib, 16 * mib}, {10 * mib, false, mib, 20 * mib}, {50 * mib, false, mib, 64 * mib}, {100, true, mib, 64 * mib},
+			{100, false, 1000 * mib, 16 * mib}, {10 * mib, false, 192 * mib, 30 * mib}, {50 * mib, false, 1000 * mib, 250 * mib}, {200 * mib, false, 1000 * mib, 512 * mib},
+		} {
 			time.Sleep(time.Second)
 			logged += c.grown
-			if p.adjust(logged, c.short); float64(p.limiter.Limit()) != c.want {
+			if p.adjust(logged, c.short, haste(c.state)*float64(c.grown)); float64(p.limiter.Limit()) != c.want {
 				t.Errorf("%+v: %.0f bytes a second", c, p.limiter.Limit())
 			}
 		}

@@ -196,6 +196,9 @@ func (n *node) busy(ctx context.Context) (f busyFigure, err error) {
 	if err := writers.Wait(); err != nil {
 		return f, err
 	}
+	if residentBefore == 0 {
+		return f, errors.New("a snapshot began within the first second of writes, so there is nothing to hold it against: take smaller values or more keys")
+	}
 	f = busyFigure{Before: writesOf(latencies[beforeSnapshot][:], before), During: writesOf(latencies[duringSnapshot][:], during),
 		Seconds: during.Seconds(), Extra: (resident - residentBefore) / float64(n.o.keys*(keyBytes+n.o.valueBytes))}
 	log.Printf("  %.0f and %.0f writes/s, p99.9 %.1f and %.1f ms; %.1f s, %.1f %% more memory", f.Before.PerSecond, f.During.PerSecond, f.Before.P999Ms, f.During.P999Ms, f.Seconds, 100*f.Extra)

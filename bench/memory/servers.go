@@ -43,7 +43,7 @@ func (r *report) measureServers(ctx context.Context, o options) (failed error) {
 		return err
 	}
 	log.Print("a node: writes before a snapshot and during it")
-	for range o.rounds {
+	for range 1 + o.rounds {
 		if err := n.rest(ctx); err != nil {
 			return err
 		}
@@ -53,6 +53,7 @@ func (r *report) measureServers(ctx context.Context, o options) (failed error) {
 		}
 		r.Node.Snapshots = append(r.Node.Snapshots, f)
 	}
+	r.Node.Snapshots = r.Node.Snapshots[1:] // in the first one the garbage of the restart goes, which hides what comes
 	return nil
 }
 
