@@ -101,13 +101,13 @@ func (c *Client) fill(h *ostrakapb.Header, a *attempt, alone bool) {
 // repeat makes an operation of one shard. a is room for its attempts.
 func (c *Client) repeat(ctx context.Context, k *kind, o operation, a *attempt) error {
 	if c.telemetry == nil {
-		return c.insist(ctx, k, o, a)
+		return c.admit(ctx, k, o, a)
 	}
-	return c.telemetry.observe(ctx, k.name, a, func(ctx context.Context) error { return c.insist(ctx, k, o, a) })
+	return c.telemetry.observe(ctx, k.name, a, func(ctx context.Context) error { return c.admit(ctx, k, o, a) })
 }
 
-// insist is the loop behind repeat.
-func (c *Client) insist(ctx context.Context, k *kind, o operation, a *attempt) error {
+// admit is repeat but for telemetry: it gives the operation its time, and a place in its shard's backlog.
+func (c *Client) admit(ctx context.Context, k *kind, o operation, a *attempt) (err error) {
 	a.write, a.began = k.write, time.Now()
 	deadline, bounded := ctx.Deadline()
 	given := c.cfg.timeout
@@ -116,6 +116,21 @@ func (c *Client) insist(ctx context.Context, k *kind, o operation, a *attempt) e
 	} else {
 		a.deadline = a.began.Add(given)
 	}
+	sr, err := o.route(c.routes.Load())
+	if err != nil {
+		return err
+	}
+	throttle := sr.throttles.of(k, given)
+	defer func() { c.leave(throttle, err == nil) }()
+	if err := c.enter(sr, throttle, a.began, given); err != nil && !isUrgent(ctx) {
+		return &heldError{k.name, err}
+	}
+	return c.insist(ctx, k, o, a, given)
+}
+
+// insist makes attempts.
+func (c *Client) insist(ctx context.Context, k *kind, o operation, a *attempt, given time.Duration) error {
+	_, bounded := ctx.Deadline()
 	defer a.name.drop()
 	var way course
 	for ; ; a.began = time.Now() {

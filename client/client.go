@@ -37,6 +37,8 @@ type Client struct {
 	clusterID atomic.Pointer[string]
 	// level is the cluster's format level, the highest that a node told; 0: not known.
 	level atomic.Uint32
+	// underWay is the sum of all backlogs.
+	underWay atomic.Int64
 }
 
 // New reaches a cluster through any of its nodes' addresses ("host:port") and fetches its map; after that the

@@ -104,7 +104,7 @@
 // The package owns routing, retries and the client's end of sessions (session.go). It refuses to know what nodes do with requests:
 // everything it learns comes from answers, and of errors it reads the typed detail (errors.go), never the text. Read routes.go for the map
 // and the leaders, then call.go for the way of one operation; atomic.go, multirounds.go and scan.go build on both; watch.go and watchfeed.go follow
-// changes, and nearcache.go what they leave true; hedge.go asks twice; lease.go keeps keys alive; throttle.go holds back what an overloaded shard would refuse; node.go has the connections, and how the
+// changes, and nearcache.go what they leave true; hedge.go asks twice; lease.go keeps keys alive; throttle.go holds back what an overloaded shard would refuse, backlog.go what would wait too long; node.go has the connections, and how the
 // client knows that a request has left.
 //
 // Goroutines: calls run on their callers'. Fetching a newer map has one of its own (routes.go), and each shard that is

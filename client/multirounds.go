@@ -42,6 +42,9 @@ type multiShard struct {
 	// way remembers what earlier rounds met.
 	way      course
 	throttle *throttle
+	// held is why the shard's backlog, in which all its parts count as one call, has no room; nil: it has. answered: one of them was.
+	held     error
+	answered bool
 	// Of this round: any is the node for stale reads, leader that for all else, nil: none was chosen yet. drawn: the shard has drawn its consequences.
 	any, leader *node
 	drawn       bool
@@ -110,6 +113,11 @@ func (m *multi) rounds(ctx context.Context) {
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	m.given = time.Until(deadline)
+	defer func() {
+		for _, s := range m.shards {
+			m.c.leave(s.throttle, s.answered)
+		}
+	}()
 	pending := make([]*part, len(m.parts))
 	for i := range m.parts {
 		pending[i] = &m.parts[i]
@@ -221,6 +229,9 @@ func (m *multi) pack(rt *routes, pending []*part) []*message {
 // admit makes a part ready for its next sending. An error is the part's for good.
 func (m *multi) admit(p *part) error {
 	stale := m.stale && !p.leads
+	if p.shard.held != nil && !p.name.maybeDone {
+		return &heldError{m.name, p.shard.held}
+	}
 	if !stale && !p.name.maybeDone {
 		if err := p.shard.throttle.hold(); err != nil {
 			return &heldError{m.name, err}
@@ -241,6 +252,7 @@ func (m *multi) shard(sr *shardRoute) *multiShard {
 	s := m.shards[sr.id]
 	if s == nil {
 		s = &multiShard{throttle: sr.throttles.of(&m.kind, m.given)}
+		s.held = m.c.enter(sr, s.throttle, time.Now(), m.given)
 		m.shards[sr.id] = s
 	}
 	return s
@@ -412,6 +424,7 @@ func (m *multi) settle(ctx context.Context, rt *routes, messages []*message) (ag
 
 // answered draws the consequences of a part that is done.
 func (m *multi) answered(msg *message, p *part) {
+	p.shard.answered = true
 	if !m.stale || p.leads {
 		p.route.learn(msg.node)
 	}

@@ -257,7 +257,7 @@ func (s *nearShard) ask(ctx context.Context, c *Client, used [][]byte) (position
 	ctx, cancel := context.WithTimeout(ctx, NearCacheAge)
 	defer cancel()
 	o := &positionOperation{kind: kind{name: "near cache"}, shard: s.part.shard, used: used}
-	err := c.insist(ctx, &o.kind, o, new(attempt))
+	err := c.admit(ctx, &o.kind, o, new(attempt))
 	if err == nil {
 		s.count(o.response.GetCountsUse())
 	}

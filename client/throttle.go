@@ -34,6 +34,9 @@ const (
 type throttle struct {
 	// last is the latest refusal; nil: the throttle is open, and costs its calls nothing more than this look.
 	last atomic.Pointer[refusal]
+	// held is when a call was last held back, by monotonic.
+	held    atomic.Int64
+	backlog backlog
 
 	mu sync.Mutex
 	// tokens are never negative. What there is above throttleBurst melts as fast as owed ones come.
@@ -67,6 +70,7 @@ func (t *throttle) hold() error {
 	defer t.mu.Unlock()
 	t.fillLocked(now)
 	if t.tokens < 1 {
+		t.held.Store(monotonic(now))
 		return last.err
 	}
 	t.tokens--
@@ -84,7 +88,7 @@ func (t *throttle) fillLocked(now time.Time) {
 	t.tokens += paid
 }
 
-// note learns from how a call ended that was sent. It holds if the call is not to be tried again: it was refused, and with so few tokens
+// note learns from how a call ended that was sent. It holds if the call is not to be tried again: it was refused, and with others held back or few tokens
 // left it would only take the place of another call, which has waited less.
 func (t *throttle) note(f *failure) (enough bool) {
 	last := t.last.Load()
@@ -107,8 +111,12 @@ func (t *throttle) note(f *failure) (enough bool) {
 		} else {
 			next.since = last.since
 		}
+		holding := time.Duration(monotonic(now)-t.held.Load()) < throttleSpread
+		if holding && !next.lasting() { // the backlog has said so already
+			next.since = now.Add(-throttleGrace)
+		}
 		t.last.Store(next)
-		return next.lasting() && t.tokens+t.owed < throttleBurst/2
+		return holding || next.lasting() && t.tokens+t.owed < throttleBurst/2
 	}
 	switch {
 	case last == nil:
