@@ -94,7 +94,7 @@ bench-memory: build ## 4 million keys in the store, a node and Redis: memory, re
 	go run ./bench/memory -binary $(CURDIR)/ostraka $(MEMORY)
 
 OVERLOAD ?=
-bench-overload: build ## up to ten times what a cluster on this machine can do, a minute; OVERLOAD='-loads writes' adds flags
+bench-overload: build ## up to ten times what a cluster on this machine can do, five minutes; OVERLOAD='-loads writes' adds flags
 	mkdir -p data
 	go run ./bench/overload -binary $(CURDIR)/ostraka -json data/overload.json -plot data/overload.svg $(OVERLOAD)
 

@@ -2,8 +2,9 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strings"
+
+	"github.com/ostraka-db/ostraka/bench"
 )
 
 // report is everything measured; JSON names are for scripts. Of a part that was left out there is nil.
@@ -90,15 +91,11 @@ func row(what, format string, figures ...any) {
 	fmt.Printf("| %-*s | %-*s |\n", whatWidth, what, figureWidth, fmt.Sprintf(format, figures...))
 }
 
-func median(figures []float64) float64 { return slices.Sorted(slices.Values(figures))[len(figures)/2] }
+func median(figures []float64) float64 {
+	return bench.Median(figures, func(f float64) float64 { return f })
+}
 
 // medians returns a function for the median of any one figure of the rounds.
 func medians[Round any](rounds []Round) func(func(Round) float64) float64 {
-	return func(figure func(Round) float64) float64 {
-		var figures []float64
-		for _, r := range rounds {
-			figures = append(figures, figure(r))
-		}
-		return median(figures)
-	}
+	return func(figure func(Round) float64) float64 { return bench.Median(rounds, figure) }
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,6 +19,9 @@ import (
 const (
 	// beat is how often calls that are due are begun.
 	beat = time.Millisecond
+	// beginAtOnce calls are begun before they have their turn. A generator that has fallen behind would else make goroutines by the ten thousand,
+	// each with a new stack, and fall further behind.
+	beginAtOnce = 16
 	// windowLength is that of the time series from which a recovery is read.
 	windowLength = 250 * time.Millisecond
 	// latencyMax is the longest latency told apart, in microseconds.
@@ -85,6 +89,10 @@ func (o *Outcome) recovered() time.Duration {
 func (o *Outcome) String() string {
 	text := fmt.Sprintf("%.0f/s offered, %.0f/s in time, p50 %.1f ms, p99 %.1f ms; %d late, %d refused, %d unknown, %d unsent; generator %.2f cores",
 		o.Rate, o.Goodput, float64(o.P50)/1000, float64(o.P99)/1000, o.Late, o.Refused, o.Unknown, o.Unsent, o.GeneratorCores)
+	text += fmt.Sprintf("\n    in time, of those due in each %s:", windowLength)
+	for i := range o.windows {
+		text += fmt.Sprint(" ", o.windows[i].good.Load())
+	}
 	for _, example := range []*error{o.firstRefused.Load(), o.firstUnknown.Load()} {
 		if example != nil {
 			text += fmt.Sprintf("\n    %v", *example)
@@ -145,6 +153,9 @@ func (s *stream) pace(ctx context.Context) {
 				break
 			}
 			s.begin(due, elapsed)
+			if n%beginAtOnce == 0 {
+				runtime.Gosched()
+			}
 		}
 		time.Sleep(beat)
 	}

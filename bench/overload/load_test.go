@@ -45,12 +45,12 @@ func TestEveryDueCallIsCounted(t *testing.T) {
 
 func TestReportIsDrawn(t *testing.T) {
 	o := &Outcome{Rate: 10, Seconds: 1, Due: 10, Good: 9, Refused: 1, Goodput: 9, P50: 1000, P99: 2000}
-	r := &report{Loads: []*loadReport{{Load: "writes", Sustainable: o, Peak: o, Stages: []stageReport{{1, o}, {10, o}}, After: o}}}
+	r := &report{Loads: []*loadReport{{Load: "writes", Sustainable: o, Peak: o, Stages: []stageReport{{1, o, 9}, {10, o, 3}}}}}
 	if svg := string(r.draw()); strings.Count(svg, "<polyline") != 3 || strings.Contains(svg, "NaN") {
 		t.Error(svg)
 	}
 	var table strings.Builder
-	if r.writeTable(&table); !strings.Contains(table.String(), "| 10 | 10 | 9 | 100 % | 1.0 | 2.0 | 0.0 % | 10.0 % |") {
+	if r.writeTable(&table); !strings.Contains(table.String(), "| 10 | 10 | 9 | 100 % | 33 % | 1.0 | 2.0 | 0.0 % | 10.0 % |") {
 		t.Error(table.String())
 	}
 }

@@ -1,6 +1,7 @@
 // Command overload measures what a cluster of three real processes does when it is asked for more than it can do: it finds
-// the highest load of an open loop that is still answered in time, offers multiples of it, and afterwards half of it again, to see
-// how soon all is as before.
+// the highest load of an open loop that is still answered in time, and offers multiples of it. Each comes all of a sudden, after half of
+// that load, and is followed by the same, to see how soon all is as before. That is done in rounds, and medians
+// are shown: a shared machine is not as fast in one minute as in the next.
 //
 //	go run ./bench/overload -binary ./ostraka -json overload.json -plot overload.svg
 //
@@ -12,6 +13,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,11 +25,13 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/bench/cluster"
 	"github.com/ostraka-db/ostraka/client"
 )
@@ -36,6 +40,7 @@ type options struct {
 	binary      string
 	loads       []string
 	factors     []float64
+	rounds      int
 	shards      int
 	clients     int
 	valueSize   int
@@ -56,18 +61,22 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
 	loads := flag.String("loads", "writes,reads", "kinds of load: writes, reads, which are linearizable")
-	factors := flag.String("factors", "0.5,1,2,5,10", "multiples of the sustainable load to offer")
+	factors := flag.String("factors", "0.5,2,5,10", "multiples of the sustainable load to offer, beside 1 and 1.2, the better of which is the peak")
+	flag.IntVar(&o.rounds, "rounds", 3, "how often each load is offered")
 	flag.IntVar(&o.shards, "shards", 3, "number of shards")
 	flag.IntVar(&o.clients, "clients", 4, "clients of the library, each with connections of its own")
 	flag.IntVar(&o.valueSize, "value-size", 0, "bytes of a value; large ones make a call dear that is done, and none that is held back, so that one generator can ask for ten times too much; 0: 4 KiB for writes, 64 KiB for reads")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each stage")
 	flag.DurationVar(&o.deadline, "deadline", 500*time.Millisecond, "an answer that comes later is of no use")
-	flag.DurationVar(&o.recovery, "recovery", 5*time.Second, "how long to watch the recovery")
+	flag.DurationVar(&o.recovery, "recovery", 10*time.Second, "how long to wait for a recovery")
 	flag.Int64Var(&o.inFlightMax, "in-flight", 100_000, "calls under way at most; what is due beyond it is counted as unsent")
 	flag.Float64Var(&o.nodeCores, "node-cores", 0.1, "processor time that each node may use for reads, where the machine lets this user make control groups; 0: any")
 	jsonPath := flag.String("json", "", "a file for the figures")
 	plotPath := flag.String("plot", "", "a file for an SVG plot")
 	flag.Parse()
+	if o.rounds < 1 {
+		log.Fatal("-rounds must be at least 1")
+	}
 	o.loads = strings.Split(*loads, ",")
 	for field := range strings.SplitSeq(*factors, ",") {
 		f, err := strconv.ParseFloat(field, 64)
@@ -198,66 +207,107 @@ func (o options) measureLoad(ctx context.Context, load string, clients []*client
 	if err := o.preload(ctx, clients[0], value); err != nil {
 		return nil, err
 	}
+	keys := make([][]byte, o.keys())
+	for i := range keys {
+		keys[i] = o.keyOf(uint64(i))
+	}
 	calls := make([]call, len(clients))
 	for i, c := range clients {
 		calls[i] = func(n uint64) error {
+			key := keys[n%uint64(len(keys))]
 			if load == "reads" {
-				_, err := c.Get(ctx, o.keyOf(n))
+				_, err := c.Get(ctx, key)
 				return err
 			}
-			_, err := c.Set(ctx, o.keyOf(n), value)
+			_, err := c.Set(ctx, key, value)
 			return err
 		}
 	}
 	l := &loadReport{Load: load, ValueSize: o.valueSize}
 	var err error
-	if l.Sustainable, l.Peak, err = o.findPeak(ctx, load, calls); err != nil {
+	if l.Sustainable, err = o.findSustainable(ctx, load, calls); err != nil {
 		return nil, err
 	}
-	for _, factor := range o.factors {
-		out := o.stage(l.Sustainable.Rate*factor, o.duration).run(ctx, calls)
-		log.Printf("%s × %g: %s", load, factor, out)
-		l.Stages = append(l.Stages, stageReport{factor, out})
-	}
-	after := o.stage(l.Sustainable.Rate/2, o.recovery).run(ctx, calls)
-	l.After, l.RecoverySeconds = after, after.recovered().Seconds()
-	log.Printf("%s, half the sustainable load again: %s; all well after %gs", load, after, l.RecoverySeconds)
-	return l, ctx.Err()
+	return l, o.offerAll(ctx, l, calls)
 }
 
-// findPeak looks for the highest load that is answered in time, in steps of a fifth from what a closed loop does: an open one may
-// do more, since more calls share each of the log's entries, or less. The peak is where most was answered in time on the way there.
-func (o options) findPeak(ctx context.Context, load string, calls []call) (sustainable, peak *Outcome, err error) {
+// offerAll fills in the stages, and the peak.
+func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) error {
+	factors := slices.Compact(slices.Sorted(slices.Values(append([]float64{1, searchStep}, o.factors...))))
+	rounds := make([][]*Outcome, len(factors))
+	o.calmDown(ctx, l, calls) // from the search
+	for round := range o.rounds {
+		for i, factor := range factors {
+			out := o.stage(l.Sustainable.Rate*factor, o.duration).run(ctx, calls)
+			took := o.calmDown(ctx, l, calls)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			log.Printf("round %d of %d, %s × %.3g, all well %s later: %s", round+1, o.rounds, l.Load, factor, took, out)
+			rounds[i] = append(rounds[i], out)
+			l.RecoverySeconds = max(l.RecoverySeconds, took.Seconds())
+		}
+	}
+	for i, all := range rounds {
+		slices.SortFunc(all, func(a, b *Outcome) int { return cmp.Compare(a.Goodput, b.Goodput) })
+		middle := all[len(all)/2]
+		middle.P50 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P50) }))
+		middle.P99 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P99) }))
+		l.Stages = append(l.Stages, stageReport{Factor: factors[i], Outcome: middle, WorstGoodput: all[0].Goodput})
+		if factors[i] <= searchStep && (l.Peak == nil || middle.Goodput > l.Peak.Goodput) {
+			l.Peak = middle
+		}
+	}
+	return nil
+}
+
+// calm is longer than a client remembers an overload.
+const calm = 1500 * time.Millisecond
+
+// calmDown offers half the sustainable load until all has been well for calm, and returns how long it was not; o.recovery or more: it still is not.
+func (o options) calmDown(ctx context.Context, l *loadReport, calls []call) (took time.Duration) {
+	for passed := time.Duration(0); took < o.recovery; passed += calm {
+		unwell := o.stage(l.Sustainable.Rate/2, calm).run(ctx, calls).recovered()
+		if unwell == 0 {
+			break
+		}
+		took = passed + unwell
+	}
+	return took
+}
+
+const searchStep = 1.2
+
+// findSustainable looks for the highest load that is answered in time, in steps of a fifth from what a closed loop does: an open one may
+// do more, since more calls share each of the log's entries, or less.
+func (o options) findSustainable(ctx context.Context, load string, calls []call) (sustainable *Outcome, err error) {
 	if _, err := closedLoop(ctx, calls); err != nil { // memory and files grow to what they need
-		return nil, nil, err
+		return nil, err
 	}
 	most, err := closedLoop(ctx, calls)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	log.Printf("%s: a closed loop does %.0f a second", load, most)
 	for rate := most; rate > most/20; {
 		found := o.stage(rate, o.duration).run(ctx, calls)
 		log.Printf("%s: %s", load, found)
 		if ctx.Err() != nil {
-			return nil, nil, ctx.Err()
-		}
-		if peak == nil || found.Goodput > peak.Goodput {
-			peak = found
+			return nil, ctx.Err()
 		}
 		switch well := found.wholeShare() >= healthy; {
 		case well && rate < most: // it was looked for downwards
-			return found, peak, nil
+			return found, nil
 		case well:
 			sustainable = found
-			rate *= 1.2
+			rate *= searchStep
 		case sustainable != nil:
-			return sustainable, peak, nil
+			return sustainable, nil
 		default:
-			rate /= 1.2
+			rate /= searchStep
 		}
 	}
-	return nil, nil, errors.New("no load was answered in time, down to a twentieth of what a closed loop does")
+	return nil, errors.New("no load was answered in time, down to a twentieth of what a closed loop does")
 }
 
 func (o options) stage(rate float64, d time.Duration) stage {

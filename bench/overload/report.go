@@ -23,19 +23,19 @@ type loadReport struct {
 	ValueSize int    `json:"value_size"`
 	// NodeCores is the processor time that each node might use; 0: any.
 	NodeCores float64 `json:"node_cores,omitempty"`
-	// Sustainable is the highest load that was answered in time, to a hundredth; Peak is where most was answered in time while that was
-	// looked for.
+	// Sustainable is the highest load that was answered in time, to a hundredth; Peak is the stage, up to a fifth above that, in which
+	// most was.
 	Sustainable *Outcome      `json:"sustainable"`
 	Peak        *Outcome      `json:"peak"`
 	Stages      []stageReport `json:"stages"`
-	// After is half the sustainable load, offered right after the last stage.
-	After           *Outcome `json:"after"`
-	RecoverySeconds float64  `json:"recovery_seconds"`
+	// RecoverySeconds is the longest that half the sustainable load was not answered in time, after any stage.
+	RecoverySeconds float64 `json:"recovery_seconds"`
 }
 
 type stageReport struct {
-	Factor float64 `json:"factor"`
-	*Outcome
+	Factor       float64 `json:"factor"`
+	*Outcome             // of the round with the median goodput, but for its latencies, which are medians themselves
+	WorstGoodput float64 `json:"worst_good_per_second"`
 }
 
 // bounded says what the nodes might not do.
@@ -59,14 +59,14 @@ func (r *report) conditions() string {
 func (r *report) writeTable(w io.Writer) {
 	fmt.Fprintln(w, r.conditions())
 	for _, l := range r.Loads {
-		fmt.Fprintf(w, "\n%s of %d bytes%s: at the peak %.0f a second in time, p99 %.1f ms; at half the sustainable load all well %gs after the last stage\n\n",
+		fmt.Fprintf(w, "\n%s of %d bytes%s: at the peak %.0f a second in time, p99 %.1f ms; at half the sustainable load all well %gs after a stage, at worst\n\n",
 			l.Load, l.ValueSize, l.bounded(), l.Peak.Goodput, float64(l.Peak.P99)/1000, l.RecoverySeconds)
-		fmt.Fprintln(w, "| × sustainable | offered/s | in time/s | of the peak | p50 ms | p99 ms | late | refused | unknown | unsent | generator, cores |")
-		fmt.Fprintln(w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
+		fmt.Fprintln(w, "| × sustainable | offered/s | in time/s | of the peak | in the worst round | p50 ms | p99 ms | late | refused | unknown | unsent | generator, cores |")
+		fmt.Fprintln(w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
 		for _, s := range l.Stages {
 			share := func(n int64) string { return fmt.Sprintf("%.1f %%", 100*float64(n)/float64(max(1, s.Due))) }
-			fmt.Fprintf(w, "| %g | %.0f | %.0f | %.0f %% | %.1f | %.1f | %s | %s | %s | %s | %.2f |\n", s.Factor, s.Rate, s.Goodput, 100*s.Goodput/l.Peak.Goodput,
-				float64(s.P50)/1000, float64(s.P99)/1000, share(s.Late), share(s.Refused), share(s.Unknown), share(s.Unsent), s.GeneratorCores)
+			fmt.Fprintf(w, "| %g | %.0f | %.0f | %.0f %% | %.0f %% | %.1f | %.1f | %s | %s | %s | %s | %.2f |\n", s.Factor, s.Rate, s.Goodput, 100*s.Goodput/l.Peak.Goodput,
+				100*s.WorstGoodput/l.Peak.Goodput, float64(s.P50)/1000, float64(s.P99)/1000, share(s.Late), share(s.Refused), share(s.Unknown), share(s.Unsent), s.GeneratorCores)
 		}
 	}
 }

@@ -174,9 +174,9 @@ func sweep(ctx context.Context, opts options) error {
 			for _, s := range opts.subjects() {
 				outcomes := measured[cell{l, callers, s}]
 				fmt.Printf(" %.0f, %.1f, %.1f + %.1f |",
-					median(outcomes, func(o outcome) float64 { return o.OpsPerSecond }),
-					median(outcomes, func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					median(outcomes, func(o outcome) float64 { return o.each(o.nodes) }), median(outcomes, func(o outcome) float64 { return o.each(o.client) }))
+					bench.Median(outcomes, func(o outcome) float64 { return o.OpsPerSecond }),
+					bench.Median(outcomes, func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
+					bench.Median(outcomes, func(o outcome) float64 { return o.each(o.nodes) }), bench.Median(outcomes, func(o outcome) float64 { return o.each(o.client) }))
 			}
 			fmt.Println()
 		}
@@ -230,15 +230,6 @@ func measure(ctx context.Context, opts options, c *cluster.Cluster, s subject, i
 		}
 	}
 	return nil
-}
-
-func median(outcomes []outcome, of func(outcome) float64) float64 {
-	values := make([]float64, len(outcomes))
-	for i, o := range outcomes {
-		values[i] = of(o)
-	}
-	slices.Sort(values)
-	return values[len(values)/2]
 }
 
 func withCluster(ctx context.Context, opts options, s subject, use func(*cluster.Cluster) error) error {

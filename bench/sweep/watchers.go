@@ -70,9 +70,9 @@ func watcherCosts(ctx context.Context, opts options) error {
 			}
 			fmt.Printf("| %s, %d |", opts.name(s), callers)
 			for _, crowd := range crowds {
-				fmt.Printf(" %.0f, %.1f, %.1f |", median(measured[crowd], func(o outcome) float64 { return o.OpsPerSecond }),
-					median(measured[crowd], func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					median(measured[crowd], func(o outcome) float64 { return o.each(o.nodes) }))
+				fmt.Printf(" %.0f, %.1f, %.1f |", bench.Median(measured[crowd], func(o outcome) float64 { return o.OpsPerSecond }),
+					bench.Median(measured[crowd], func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
+					bench.Median(measured[crowd], func(o outcome) float64 { return o.each(o.nodes) }))
 			}
 			slices.Sort(heard)
 			slices.Sort(begun)
