@@ -7,6 +7,9 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -15,22 +18,61 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// echoer answers each message of a stream with the same, at once or by way of the next echoer. It borrows the method and the codec of KV's
-// pipeline, which hands bytes over as they are.
+// echoer answers each message of a stream with the same: at once, by way of the next echoer, or once it is on its own disk and one of the next ones has answered.
+// It borrows the method and the codec of KV's pipeline, which hands bytes over as they are.
 type echoer struct {
 	ostrakapb.UnimplementedKVServer
-	next *echoClient // nil: there is none
+	next []*echoClient
+	disk *syncer // nil: none
 }
 
-func (e *echoer) Pipeline(stream grpc.BidiStreamingServer[ostrakapb.PipelineRequest, ostrakapb.PipelineResponse]) error {
-	ctx := stream.Context()
-	forward := func([]byte) error { return nil }
-	if e.next != nil {
-		call, err := e.next.open(ctx)
-		if err != nil {
-			return err
+// work returns what is done with a message before it is answered.
+func (e *echoer) work(ctx context.Context) (func([]byte) error, error) {
+	switch {
+	case e.disk != nil && len(e.next) > 0:
+		return e.lead(ctx), nil
+	case e.disk != nil:
+		return e.disk.sync, nil
+	case len(e.next) > 0:
+		return e.next[0].open(ctx)
+	}
+	return func([]byte) error { return nil }, nil
+}
+
+// lead does the least that a leader can: each message goes to all next ones while it is synced here, and the first answer will do.
+func (e *echoer) lead(ctx context.Context) func([]byte) error {
+	type copying struct {
+		message []byte
+		done    chan error
+	}
+	var followers []chan copying
+	for _, next := range e.next {
+		asked, call := make(chan copying, behindMax), next.caller()
+		followers = append(followers, asked)
+		go func() { // as long as the process, which has one stream
+			for c := range asked {
+				c.done <- call(ctx, c.message)
+			}
+		}()
+	}
+	return func(message []byte) error {
+		c := copying{message, make(chan error, len(followers))}
+		for _, asked := range followers {
+			asked <- c
 		}
-		forward = call
+		runtime.Gosched() // as the log's writer does, and for the same reason: the messages should leave before the sync
+		runtime.Gosched()
+		return errors.Join(e.disk.sync(message), <-c.done)
+	}
+}
+
+// behindMax is by how many messages the slower follower may fall behind.
+const behindMax = 4
+
+func (e *echoer) Pipeline(stream grpc.BidiStreamingServer[ostrakapb.PipelineRequest, ostrakapb.PipelineResponse]) error {
+	work, err := e.work(stream.Context())
+	if err != nil {
+		return err
 	}
 	for {
 		var frame ostrakapb.PipelineFrame
@@ -39,7 +81,7 @@ func (e *echoer) Pipeline(stream grpc.BidiStreamingServer[ostrakapb.PipelineRequ
 			return nil
 		}
 		if err == nil {
-			err = forward(frame.Bytes)
+			err = work(frame.Bytes)
 		}
 		if err == nil {
 			err = stream.SendMsg(frameOf(frame.Bytes))
@@ -59,14 +101,21 @@ func frameOf(b []byte) *ostrakapb.PipelineFrame {
 }
 
 // echo serves until ctx ends.
-func echo(ctx context.Context, address, next string) error {
+func echo(ctx context.Context, address, next, file string) (err error) {
 	e := new(echoer)
-	if next != "" {
-		var err error
-		if e.next, err = dialEcho(next); err != nil {
+	for address := range strings.FieldsSeq(next) {
+		c, err := dialEcho(address)
+		if err != nil {
 			return err
 		}
-		defer e.next.conn.Close()
+		defer c.conn.Close()
+		e.next = append(e.next, c)
+	}
+	if file != "" {
+		if e.disk, err = openSyncer(file); err != nil {
+			return err
+		}
+		defer e.disk.close()
 	}
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
@@ -100,10 +149,10 @@ func (c *echoClient) open(ctx context.Context) (call func([]byte) error, err err
 	}, nil
 }
 
-// caller sends a message for each call.
-func (c *echoClient) caller(message []byte) func(context.Context) error {
+// caller is open at the first call.
+func (c *echoClient) caller() func(context.Context, []byte) error {
 	var call func([]byte) error
-	return func(ctx context.Context) (err error) {
+	return func(ctx context.Context, message []byte) (err error) {
 		if call == nil {
 			if call, err = c.open(ctx); err != nil {
 				return err
@@ -113,20 +162,35 @@ func (c *echoClient) caller(message []byte) func(context.Context) error {
 	}
 }
 
-// echoes are two processes. one answers by itself, two by way of the other.
+// The echoers.
+const (
+	plain   = iota
+	chained // by way of the plain one
+	leader
+	follower1
+	follower2
+	echoers
+)
+
+// echoes are their processes.
 type echoes struct {
 	processes []*exec.Cmd
-	one, two  *echoClient
+	clients   []*echoClient
 }
 
-func startEchoes(ctx context.Context) (*echoes, error) {
-	addresses, err := cluster.FreeAddresses(2)
+func startEchoes(ctx context.Context, dir string) (*echoes, error) {
+	addresses, err := cluster.FreeAddresses(echoers)
 	if err != nil {
 		return nil, err
 	}
 	e := new(echoes)
-	for i, args := range [][]string{{"-echo", addresses[0]}, {"-echo", addresses[1], "-next", addresses[0]}} {
-		p := exec.CommandContext(ctx, os.Args[0], args...)
+	for i, args := range [echoers][]string{
+		chained:   {"-next", addresses[plain]},
+		leader:    {"-sync", filepath.Join(dir, "leader"), "-next", addresses[follower1] + " " + addresses[follower2]},
+		follower1: {"-sync", filepath.Join(dir, "follower1")},
+		follower2: {"-sync", filepath.Join(dir, "follower2")},
+	} {
+		p := exec.CommandContext(ctx, os.Args[0], append(args, "-echo", addresses[i])...)
 		p.Stderr = os.Stderr
 		if err := p.Start(); err != nil {
 			e.close()
@@ -138,20 +202,20 @@ func startEchoes(ctx context.Context) (*echoes, error) {
 			e.close()
 			return nil, err
 		}
-		if i == 0 {
-			e.one = c
-		} else {
-			e.two = c
-		}
+		e.clients = append(e.clients, c)
 	}
 	return e, nil
 }
 
+// subject sends one of them a message with each call.
+func (e *echoes) subject(name string, echoer int, message []byte) *subject {
+	call := e.clients[echoer].caller()
+	return &subject{name: name, call: func(ctx context.Context) error { return call(ctx, message) }}
+}
+
 func (e *echoes) close() {
-	for _, c := range []*echoClient{e.one, e.two} {
-		if c != nil {
-			c.conn.Close()
-		}
+	for _, c := range e.clients {
+		c.conn.Close()
 	}
 	for _, p := range e.processes {
 		_ = p.Process.Kill()

@@ -4,7 +4,8 @@
 //
 // A linearizable read crosses the network twice, one hop behind the other, and so does a write, which has to be synced too; a stale read
 // crosses it once. So beside the cluster run two processes that echo messages, the second behind the first, with nothing in between but gRPC's
-// streams. All are called in turn, a few dozen calls each, so that what disturbs the machine disturbs them alike; medians are printed.
+// streams. Three more echo as a leader and its followers would, each after a sync: that is what it costs a write that all share one disk and
+// a few processors. All are called in turn, a few dozen calls each, so that what disturbs the machine disturbs them alike; medians are printed.
 package main
 
 import (
@@ -13,6 +14,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -35,17 +37,18 @@ func main() {
 	log.SetFlags(0)
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
-	flag.IntVar(&o.rounds, "rounds", 60, "how often everything is called in turn")
+	flag.IntVar(&o.rounds, "rounds", 150, "how often everything is called in turn")
 	flag.IntVar(&o.calls, "calls", 40, "calls in a row")
 	flag.IntVar(&o.value, "value-size", 128, "bytes of a value, and of what is echoed")
 	listen := flag.String("echo", "", "be a process that echoes, on this `address`")
-	next := flag.String("next", "", "with -echo: by way of another that does, at this `address`")
+	next := flag.String("next", "", "with -echo: by way of others that do, at these `addresses`")
+	file := flag.String("sync", "", "with -echo: once the message is synced to this `file`")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	run := func() error { return measure(ctx, o) }
 	if *listen != "" {
-		run = func() error { return echo(ctx, *listen, *next) }
+		run = func() error { return echo(ctx, *listen, *next, *file) }
 	}
 	if err := run(); err != nil {
 		log.Fatal(err)
@@ -84,7 +87,7 @@ func measure(ctx context.Context, o options) (failed error) {
 		return err
 	}
 	defer db.Close()
-	echoes, err := startEchoes(ctx)
+	echoes, err := startEchoes(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -94,11 +97,6 @@ func measure(ctx context.Context, o options) (failed error) {
 		return err
 	}
 	defer disk.close()
-	disks, err := openSyncers(filepath.Join(dir, "syncs"), 3)
-	if err != nil {
-		return err
-	}
-	defer disks.close()
 
 	key, value := []byte("key"), make([]byte, o.value)
 	read := func(opts ...client.ReadOption) func(context.Context) error {
@@ -117,16 +115,17 @@ func measure(ctx context.Context, o options) (failed error) {
 	if err := write(ctx); err != nil {
 		return err
 	}
-	one := &subject{name: "one echo", call: echoes.one.caller(value)}
-	two := &subject{name: "two chained echoes", call: echoes.two.caller(value)}
+	one := echoes.subject("one echo", plain, value)
+	two := echoes.subject("two chained echoes", chained, value)
 	sync := &subject{name: "one sync", call: func(context.Context) error { return disk.sync(value) }}
-	three := &subject{name: "two of three syncs at once", call: func(context.Context) error { return disks.sync(value) }}
+	three := echoes.subject("three echoers that sync", leader, value)
 	stale := &subject{name: "stale read", call: read(client.Stale())}
 	lease := &subject{name: "lease read", call: read(client.ByLease())}
 	linearizable := &subject{name: "linearizable read", call: read()}
 	set := &subject{name: "write", call: write}
 	all := []*subject{one, two, sync, three, stale, lease, linearizable, set}
 	for round := range o.rounds {
+		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // each leaves threads and caches in a state of its own
 		for _, s := range all {
 			for range o.calls {
 				began := time.Now()
@@ -148,14 +147,15 @@ func measure(ctx context.Context, o options) (failed error) {
 		}
 		fmt.Fprintln(t)
 	}
-	for _, s := range []*subject{one, two, sync, three} {
+	for _, s := range []*subject{one, two, sync} {
 		row(s, 0)
 	}
+	row(three, sync.median()+two.median())
 	row(stale, one.median())
 	row(lease, one.median())
 	row(linearizable, two.median())
 	row(set, sync.median()+two.median())
-	set.name = "the same, as three nodes share this disk"
-	row(set, three.median()+two.median())
+	set.name = "the same, by the three echoers"
+	row(set, three.median())
 	return t.Flush()
 }
