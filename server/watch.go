@@ -416,20 +416,20 @@ func (s *watchCall) send(stream grpc.BidiStreamingServer[ostrakapb.WatchRequest,
 				return err
 			}
 		}
+		if s.size > 0 { // the message takes more
+			continue
+		}
 		wake := s.wake
 		if w != nil {
 			wake = always
 		}
 		select {
 		case <-beat.C:
-			if err := flush(); err != nil {
-				return err
-			}
 			if err := stream.Send(s.progress()); err != nil {
 				return err
 			}
 		case <-stopping:
-			return errors.Join(flush(), errDraining)
+			return errDraining
 		case <-stream.Context().Done():
 			return stream.Context().Err()
 		case <-wake:

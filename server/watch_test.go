@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -524,4 +525,36 @@ func TestCancelledWatchesLeaveNothing(t *testing.T) {
 	if n := len(s.turns); n > watchCreatesMax {
 		t.Errorf("%d of %d watches that were cancelled still wait for their turn", n, rounds*atOnce)
 	}
+}
+
+// A hub that has had news for many watches gathers the next for longer. One watch of all their keys has more than its queue holds in that
+// time, and must not get only a queue's length with each look.
+func TestWatchOfManyKeysKeepsUpBesideMany(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := serve(t, newFakeNode(t))
+		k := tagged(t, f)
+		const keys, rounds = 100, 100
+		creates := []*ostrakapb.WatchCreate{{Watch: 0, Credit: endless}}
+		for i := range 2 * keys {
+			key := k(fmt.Sprint(i % keys))
+			creates = append(creates, &ostrakapb.WatchCreate{Watch: uint64(1 + i), Start: []byte(key), End: []byte(key + "\x00"), Credit: endless})
+		}
+		w := watchOf(t, f, 1, creates...)
+		synctest.Wait()
+		began := time.Now()
+		var writing sync.WaitGroup
+		defer writing.Wait()
+		writing.Go(func() {
+			for range rounds {
+				for i := range keys {
+					w.set(k(fmt.Sprint(i)), "")
+				}
+				time.Sleep(time.Millisecond)
+			}
+		})
+		w.until("all changes", func() bool { return len(w.heard[0]) == keys*rounds || len(w.ends) > 0 })
+		if late := time.Since(began) - rounds*time.Millisecond; late > watchGatherMax || len(w.ends) > 0 {
+			t.Errorf("%d changes came, the last %s late; ends: %v", len(w.heard[0]), late, w.ends)
+		}
+	})
 }

@@ -23,6 +23,9 @@ const (
 	// watchGather is how long a hub leaves changes alone after it has looked at some: under load one look, and one message to each
 	// stream, are for many of them. The first one after a rest is told of at once.
 	watchGather = time.Millisecond
+	// It is watchGatherEach for each watch that the look had news for, where that is longer, up to watchGatherMax: a message costs as much as dozens of changes.
+	watchGatherEach = 50 * time.Microsecond
+	watchGatherMax = 8 * time.Millisecond
 	// watchSliceBytes is about how much of the history is looked through while the hub is locked.
 	watchSliceBytes = 64 << 10
 )
@@ -86,6 +89,8 @@ type watchHub struct {
 	done chan struct{} // closed when the goroutine has ended
 	// streams is how many use the hub. Guarded by watchHubs.mu.
 	streams int
+	// woken counts the watches that there was news for since its goroutine rested, whose own it is.
+	woken int
 
 	mu sync.Mutex
 	// All changes before cursor, which are those up to at, have been looked at for the current watches.
@@ -126,12 +131,14 @@ func (h *watchHub) run() {
 			default:
 			}
 		}
-		looked := time.Now()
+		looked, gather := time.Now(), min(max(watchGather, time.Duration(h.woken)*watchGatherEach), watchGatherMax)
+		h.woken = 0
 		select {
 		case <-h.changes.Changed():
-			if wait := watchGather - time.Since(looked); wait > 0 {
+			if wait := gather - time.Since(looked); wait > 0 {
 				select {
 				case <-time.After(wait):
+				case <-h.wake: // who is behind gets a queue's length with each look
 				case <-h.quit:
 					return
 				}
@@ -306,6 +313,7 @@ func (h *watchHub) lookLocked(index *watchIndex, from uint64) (uint64, error) {
 			}
 			w.queue = append(w.queue, offset)
 			if len(w.queue) == 1 {
+				h.woken++
 				w.stream.ready(w)
 			}
 		}
