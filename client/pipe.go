@@ -212,7 +212,9 @@ func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
 			return status.FromContextError(ctx.Err()).Err()
 		}
 		// Callers that were woken together are about to call again together: they come first, and share a message.
-		runtime.Gosched()
+		if !s.lone() {
+			runtime.Gosched()
+		}
 		for {
 			if s.joins(over) {
 				if !held { // one reason to wait may follow another

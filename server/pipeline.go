@@ -350,7 +350,6 @@ func (p *pipeline) send(stream grpc.ServerStream, stopping <-chan struct{}) erro
 		if err := stream.SendMsg(message); err != nil {
 			return err
 		}
-		p.signal() // there may be more
 	}
 }
 
@@ -373,5 +372,8 @@ func (p *pipeline) next() (message *ostrakapb.PipelineFrame, done bool) {
 	}
 	p.changed.Signal()
 	p.helpLocked()
+	if p.answers.bytes > 0 || p.ended || p.failed {
+		p.signal()
+	}
 	return message, false
 }

@@ -63,7 +63,10 @@ func (q *readQueue) pop() *openReads {
 
 // answerReads answers a group, as far as there is room. It does not wait for that. more: others may have a turn now.
 func (p *pipeline) answerReads(group *readGroup) (more bool) {
-	ctx, done := context.WithDeadline(p.ctx, group.latest())
+	ctx, done := p.ctx, func() {}
+	if group.demand.Waits() { // a timer takes longer than the read, and may wake a thread
+		ctx, done = context.WithDeadline(ctx, group.latest())
+	}
 	from, err := openReader(ctx, group.shard, group.replica, group.demand)
 	if err != nil {
 		done()
