@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -57,5 +58,18 @@ func TestBlocksAreWrittenAhead(t *testing.T) {
 	defer fsys.mu.Unlock()
 	if fsys.syncs < 4 || fsys.syncs > 6 {
 		t.Errorf("%d syncs were of new blocks, with %d bytes written ahead and %d in all", fsys.syncs, aheadBytes, 4*aheadBytes)
+	}
+}
+
+func TestLargeWritesGoWithoutZeros(t *testing.T) {
+	file, err := (&newBlocksFS{FS: disk.OS{}}).Create(filepath.Join(t.TempDir(), "segment"))
+	must(t, err)
+	defer file.Close()
+	s := &segment{file: file, segmentHead: segmentHead{bytes: 8 * aheadBytes}}
+	for _, c := range []struct{ from, end, want int64 }{{0, aheadBytes, 0}, {aheadBytes, aheadBytes + 100, 2*aheadBytes + 100}} {
+		must(t, s.fillAhead(c.from, c.end))
+		if got := file.(*newBlocksFile).written; got != c.want {
+			t.Errorf("%+v: zeros up to %d", c, got)
+		}
 	}
 }

@@ -40,7 +40,7 @@ type segment struct {
 
 	// written is the offset up to which the file holds the frames; behind it they are in chunks.
 	written atomic.Int64
-	// filled is the offset up to which the file's blocks were written, be it with zeros. The writer's; see fillAhead.
+	// filled is an offset up to which the file's blocks were written, be it with zeros. The writer's; see fillAhead.
 	filled int64
 
 	// The rest is guarded by Log.mu.
@@ -209,11 +209,13 @@ const aheadBytes = 256 << 10
 
 var zeros [aheadBytes]byte
 
-// fillAhead is called when the log has been written up to end, before that is synced. Where the file's blocks were only allocated, the sync
+// fillAhead is called when the log has been written in [from, end), before that is synced. Where the file's blocks were only allocated, the sync
 // makes the filesystem note that they are written now, with a write of its own: with it go those ahead, so that the next syncs are cheap.
 // All of a new file at once would be written in the background, but the disk would be busy with it while the log waits (docs/decisions/0029).
-func (s *segment) fillAhead(end int64) error {
-	if end <= s.filled {
+//
+// After a large write it does nothing: the zeros would last for a sync or two, and the disk would be given every byte twice.
+func (s *segment) fillAhead(from, end int64) error {
+	if end <= s.filled || end-from > aheadBytes/4 {
 		return nil
 	}
 	s.filled = min(end+aheadBytes, s.bytes)

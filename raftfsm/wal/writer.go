@@ -155,7 +155,7 @@ func (l *Log) put(c *chunk) error {
 		if _, err := s.file.WriteAt(c.buf, c.offset); err != nil {
 			return fmt.Errorf("writing %s at offset %d: %w", s.path, c.offset, err)
 		}
-		if err := s.fillAhead(end); err != nil {
+		if err := s.fillAhead(c.offset, end); err != nil {
 			return fmt.Errorf("writing ahead in %s at offset %d: %w", s.path, end, err)
 		}
 		s.written.Store(end)
