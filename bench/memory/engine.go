@@ -22,7 +22,8 @@ type storeFigure struct {
 	OverwriteNs     float64           `json:"overwrite_ns"`
 	GetNs           float64           `json:"get_ns"`
 	GetFloorNs      float64           `json:"get_floor_ns"` // see bareArrays
-	GetManyNs       float64           `json:"get_many_ns"`  // of each, store.WarmMax at a time
+	GetAloneFloorNs float64           `json:"get_alone_floor_ns"`
+	GetManyNs       float64           `json:"get_many_ns"` // of each, store.WarmMax at a time
 	OverwriteManyNs float64           `json:"overwrite_many_ns"`
 	ScanMillion     float64           `json:"scan_million_keys_per_second"`
 	GCCPUMs         float64           `json:"gc_cpu_ms"`   // of one cycle
@@ -133,7 +134,7 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 	}
 	overwrite := func(p store.Place) {
 		op.Key = p.Key
-		s.Apply(p.Slot, &op)
+		s.ApplyInto(new(store.Result), p.Slot, &op)
 	}
 	cold := func([]store.Place) {}
 	kinds := []struct {
@@ -142,6 +143,7 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 		do   func(store.Place)
 	}{
 		{&f.GetFloorNs, cold, func(p store.Place) { bare.get(p.Key, dst) }},
+		{&f.GetAloneFloorNs, cold, func(p store.Place) { bare.getAlone(p.Key, dst) }},
 		{&f.GetNs, cold, get}, {&f.GetManyNs, s.Warm, get},
 		{&f.OverwriteNs, cold, overwrite}, {&f.OverwriteManyNs, s.WarmForWrites, overwrite},
 	}

@@ -16,6 +16,7 @@ type bareArrays struct {
 	numbers, values []byte
 	valueBytes      int
 	seed            maphash.Seed
+	before          byte // see getAlone
 }
 
 const numberBytes = 4
@@ -35,8 +36,16 @@ func newBareArrays(keys, valueBytes int) (a *bareArrays, unmap func() error, err
 	return a, func() error { return unix.Munmap(memory) }, nil
 }
 
-func (a *bareArrays) get(key, dst []byte) []byte {
-	at, _ := bits.Mul64(maphash.Bytes(a.seed, key), uint64(len(a.numbers)/numberBytes))
+// get is so short that the processor begins the next one while it waits for this one's memory.
+func (a *bareArrays) get(key, dst []byte) []byte { return a.at(maphash.Bytes(a.seed, key), dst) }
+
+// getAlone is get where it can't, as for a caller that has more to do between two: the value before has a part in the hash.
+func (a *bareArrays) getAlone(key, dst []byte) {
+	a.before = a.at(maphash.Bytes(a.seed, key)^uint64(a.before), dst)[0]
+}
+
+func (a *bareArrays) at(hash uint64, dst []byte) []byte {
+	at, _ := bits.Mul64(hash, uint64(len(a.numbers)/numberBytes))
 	number := int(binary.LittleEndian.Uint32(a.numbers[at*numberBytes:]))
 	return append(dst, a.values[number*a.valueBytes:][:a.valueBytes]...)
 }

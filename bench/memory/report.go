@@ -38,7 +38,7 @@ func (r *report) printStore() {
 	row("resident bytes a key; over key and value", "%.0f; %.0f", s.RSSBytesPerKey, s.RSSBytesPerKey-float64(r.KeyBytes+r.ValueBytes))
 	row("resident by live data after churn", "%.3f of %.0f MB", r.Churn.RSSRatio, r.Churn.LiveMB)
 	row("random get, overwrite, insert, one at a time, ns", "%.0f, %.0f, %.0f", s.GetNs, s.OverwriteNs, s.InsertNs)
-	row("a get from two bare arrays, ns", "%.0f", s.GetFloorNs)
+	row("get from two bare arrays, alone, overlapping, ns", "%.0f, %.0f", s.GetAloneFloorNs, s.GetFloorNs)
 	row("random get, overwrite, 32 at a time, ns each", "%.0f, %.0f", s.GetManyNs, s.OverwriteManyNs)
 	row("scan, million keys/s", "%.1f", s.ScanMillion)
 	row("collection: CPU ms, longest stop ms, heap MB", "%.1f, %.2f, %.0f", s.GCCPUMs, s.GCPauseMs, s.HeapMB)
@@ -63,6 +63,7 @@ func (r *report) printNode() {
 		of(func(f busyFigure) float64 { return f.During.PerSecond }))
 	row("p99.9 of a write before and during it, ms", "%.1f, %.1f", of(func(f busyFigure) float64 { return f.Before.P999Ms }),
 		of(func(f busyFigure) float64 { return f.During.P999Ms }))
+	row("the one by the other, round by round", "%.2f ×", of(func(f busyFigure) float64 { return f.During.P999Ms / f.Before.P999Ms }))
 }
 
 func (r *report) printRedis() {
