@@ -108,6 +108,35 @@ func TestNoSnapshotBeforeTheLogIsApplied(t *testing.T) {
 	})
 }
 
+// A large shard is written once its node has come to rest, and not again for a few writes.
+func TestSnapshotAtRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 1, 1, func(cfg *Config) { cfg.Snapshots = SnapshotConfig{LogBytes: 1 << 30} })
+		n := c.leader(1)
+		l := n.group(1).replica.current.Load()
+		value := strings.Repeat("v", 1<<20)
+		for i := range snapshotLogBytesMin / len(value) {
+			n.mustSet(1, fmt.Sprint("k", i), value)
+		}
+		for range 10 {
+			time.Sleep(restPause / 2)
+			n.mustSet(1, "k", "v")
+		}
+		if l.snapshotIndex() != 0 {
+			t.Fatal("a snapshot was written between writes")
+		}
+		time.Sleep(2 * restPause)
+		at := l.snapshotIndex()
+		if at == 0 {
+			t.Fatal("none was written at rest")
+		}
+		n.mustSet(1, "k", value)
+		if time.Sleep(4 * restPause); l.snapshotIndex() != at {
+			t.Error("another was written for one key")
+		}
+	})
+}
+
 // Shards that are due at once are written no more than Parallel at a time, and all together no faster than BytesPerSecond.
 func TestSnapshotsLeaveRoomForOthers(t *testing.T) {
 	for parallel, want := range map[int]int{0: 1, 2: 2} {

@@ -67,7 +67,7 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 	flags.Var((*byteSize)(&cfg.MaxMemory), "max-memory", "most memory for keys and values with all that holds them, as in 4GiB: at it writes that would take more are refused; 0: no limit")
 	flags.IntVar(&cfg.Limits.ConnectionsMax, "connections-max", 0, "most connections at once; 0: the default of 16384")
 	flags.IntVar(&cfg.Limits.CallsMax, "calls-max", 0, "most calls on keys at once that come outside of clients' pipelines, such as scans; 0: the default of 4096")
-	flags.Uint64Var(&cfg.Snapshots.LogBytes, "snapshot-log-bytes", 0, "`bytes` of log after which a replica writes a snapshot; 0: as many as its shard holds, from 64 to 256 MiB")
+	flags.Uint64Var(&cfg.Snapshots.LogBytes, "snapshot-log-bytes", 0, "`bytes` of log after which a replica writes a snapshot; 0: as many as its shard holds, from 64 to 256 MiB. A large shard is written sooner while its node rests")
 	flags.Uint64Var(&cfg.Snapshots.TrailingEntries, "snapshot-trailing-entries", 0, "log entries kept before a snapshot at least; 0: the default of 100")
 	flags.IntVar(&cfg.WatchHistoryBytes, "watch-history-bytes", 0, "`bytes` of latest changes kept for watches in each replica's memory; 0: the default of 8 MiB; negative: none, nothing can be watched")
 	flags.IntVar(&cfg.Limits.WatchesMax, "watches-max", 0, "most watches at once; 0: the default of 65536")

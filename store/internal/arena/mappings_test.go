@@ -5,6 +5,7 @@ package arena_test
 import (
 	"bytes"
 	"os"
+	"runtime"
 	"testing"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
@@ -48,4 +49,31 @@ func mappings(t *testing.T) int {
 		t.Fatal(err)
 	}
 	return bytes.Count(maps, []byte{'\n'})
+}
+
+// While an arena is filling, another goroutine touches its chunks, and at the end what is left of the last one is given back. No cell loses a byte by either.
+func TestFillingKeepsCells(t *testing.T) {
+	const cellBytes = 1 << 10
+	for _, cells := range []int{9 << 10, 14<<10 + 1, 21 << 10} {
+		a := arena.New(classes, arena.Config{HugeFrom: 1})
+		content := func(i int) []byte { return bytes.Repeat([]byte{byte(i) | 1}, cellBytes) }
+		refs := make([]arena.Ref, cells+4<<10)
+		a.Filling()
+		for i := range refs {
+			if i == cells {
+				a.Filled()
+			}
+			var err error
+			if refs[i], err = a.Alloc(cellBytes); err != nil {
+				t.Fatal(err)
+			}
+			copy(a.Bytes(refs[i]), content(i))
+		}
+		for i, ref := range refs {
+			if !bytes.HasPrefix(a.Bytes(ref), content(i)) {
+				t.Fatalf("cell %d has changed, of %d that were filled", i, cells)
+			}
+		}
+		runtime.KeepAlive(a)
+	}
 }
