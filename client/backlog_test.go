@@ -94,7 +94,9 @@ func TestCallsDontPileUp(t *testing.T) {
 				count(err)
 			})
 			synctest.Wait()
-			calls.Go(func() { count(errors.Join(c.MultiSet(t.Context(), []SetItem{{Key: []byte("k")}, {Key: []byte("l")}})...)) })
+			calls.Go(func() {
+				count(errors.Join(c.MultiSet(t.Context(), []SetItem{{Key: []byte("k")}, {Key: []byte("l")}})...))
+			})
 			time.Sleep(500 * time.Microsecond)
 		}
 		close(goOn)

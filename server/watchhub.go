@@ -25,7 +25,7 @@ const (
 	watchGather = time.Millisecond
 	// It is watchGatherEach for each watch that the look had news for, where that is longer, up to watchGatherMax: a message costs as much as dozens of changes.
 	watchGatherEach = 50 * time.Microsecond
-	watchGatherMax = 8 * time.Millisecond
+	watchGatherMax  = 8 * time.Millisecond
 	// watchSliceBytes is about how much of the history is looked through while the hub is locked.
 	watchSliceBytes = 64 << 10
 )
