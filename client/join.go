@@ -73,13 +73,6 @@ func (w *wave) leave() {
 
 func (w *wave) rolls() bool { return w != nil && w.left.Load() > 0 }
 
-// lone tells whether there seems to be one caller only: the latest message was a single call, and all is answered. To step back for others would wake a thread for nothing.
-func (s *pipe) lone() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.latest == s.number && s.waiting.count == 0
-}
-
 // joins tells whether the queue waits. Who ends that wakes the sender: push, joined, or the last of a wave. over: it has waited for long enough.
 func (s *pipe) joins(over bool) bool {
 	s.mu.Lock()

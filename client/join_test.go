@@ -32,7 +32,8 @@ type joinTest struct {
 func newJoinTest(t *testing.T) joinTest {
 	s, _ := testPipe(t, 0)
 	stream := &countingStream{t: t, messages: make(chan int, 10)}
-	go s.send(t.Context(), stream)
+	s.stream = stream
+	go s.send(t.Context())
 	return joinTest{stream, s}
 }
 

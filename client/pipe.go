@@ -22,14 +22,18 @@ type pipe struct {
 	// wake holds a token when there is something to send, watched when watch has something to look at.
 	wake, watched chan struct{}
 
+	// sending is held from when a message is packed until gRPC has it: by the sender, or by a lone caller. Nobody waits for it who holds mu.
+	sending sync.Mutex
+	stream  grpc.ClientStream
+
 	mu         sync.Mutex
 	queue      []*pipelineCall
 	queueBytes int
 	waiting    sentCalls
 	number     uint64
-	// latest is the number of the first call in the latest message.
-	latest uint64
-	join   joining
+	// latest is the number of the first call in the latest message, answered the highest of one that was.
+	latest, answered uint64
+	join             joining
 	// watching: watch looks at the calls every beat, until there are none.
 	watching bool
 	// heard: the node has said something. silentSince is from when on it says nothing though it has calls, or when it was last found
@@ -53,6 +57,16 @@ func newPipe(owner *pipeline) *pipe {
 
 // push queues calls, all or none; false: the stream takes none any more.
 func (s *pipe) push(calls []*pipelineCall) (bool, error) {
+	own, queued, err := s.enqueue(calls)
+	if own != nil {
+		_ = s.transmit(own) // the receiver learns why, and the call fails with the stream
+		s.sending.Unlock()
+	}
+	return queued, err
+}
+
+// enqueue is push, but that it leaves a lone caller a message to send, and sending locked.
+func (s *pipe) enqueue(calls []*pipelineCall) (own *ostrakapb.PipelineFrame, queued bool, err error) {
 	bytes, writes := 0, false
 	for _, c := range calls {
 		bytes += len(c.op)
@@ -61,22 +75,32 @@ func (s *pipe) push(calls []*pipelineCall) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended || s.draining {
-		return false, nil
+		return nil, false, nil
 	}
 	if n := len(s.queue); n > 0 && (n+len(calls) > pipelineQueueMax || s.queueBytes+bytes > pipelineQueueBytesMax) {
-		return false, errPipelineFull
+		return nil, false, errPipelineFull
 	}
 	s.join.hurries = s.join.hurries || writes
-	if len(s.queue) == 0 || s.join.holds && !s.waitsLocked(len(s.queue)+len(calls)) {
-		signal(s.wake)
-	}
 	if !s.watching {
 		s.watching = true
 		signal(s.watched)
 	}
 	s.queue = append(s.queue, calls...)
 	s.queueBytes += bytes
-	return true, nil
+	if s.loneLocked() && s.sending.TryLock() {
+		return s.packLocked(), true, nil
+	}
+	if len(s.queue) == len(calls) || s.join.holds && !s.waitsLocked(len(s.queue)) {
+		signal(s.wake)
+	}
+	return nil, true, nil
+}
+
+// loneLocked tells whether the one call in the queue seems to be of the only caller: the latest message was a single call too, and all is answered. That caller sends it,
+// and spares the wake of a thread. Flow control can't keep it past its deadline: the node has read all that was sent, so gRPC holds nothing of this stream, and takes a
+// message of any size at once. That nobody waits would not show as much, since callers may have given up.
+func (s *pipe) loneLocked() bool {
+	return len(s.queue) == 1 && s.waiting.count == 0 && s.heard && s.latest == s.number && s.answered == s.number
 }
 
 func signal(token chan struct{}) {
@@ -147,13 +171,14 @@ func (s *pipe) run(ctx context.Context) {
 		s.end(err)
 		return
 	}
+	s.stream = stream
 	received := make(chan error, 1)
 	s.owner.running.Go(func() {
-		err := s.receive(stream)
+		err := s.receive()
 		received <- err
 		s.cancel() // the sender's Send fails, too
 	})
-	err = s.send(ctx, stream)
+	err = s.send(ctx)
 	if err != nil {
 		s.cancel()
 	}
@@ -161,6 +186,8 @@ func (s *pipe) run(ctx context.Context) {
 	if err == nil || errors.Is(err, io.EOF) || got != nil && status.Code(got) != codes.Canceled {
 		err = got // the receiver knows why
 	}
+	s.sending.Lock() // a lone caller may be about to find that its call was not sent
+	defer s.sending.Unlock()
 	s.end(err)
 }
 
@@ -199,7 +226,7 @@ func (s *pipe) end(err error) {
 }
 
 // send joins queued calls into messages. It returns nil when the node is draining and all was sent.
-func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
+func (s *pipe) send(ctx context.Context) error {
 	patience := time.NewTimer(joinMax)
 	defer patience.Stop()
 	for held := false; ; {
@@ -212,9 +239,7 @@ func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
 			return status.FromContextError(ctx.Err()).Err()
 		}
 		// Callers that were woken together are about to call again together: they come first, and share a message.
-		if !s.lone() {
-			runtime.Gosched()
-		}
+		runtime.Gosched()
 		for {
 			if s.joins(over) {
 				if !held { // one reason to wait may follow another
@@ -225,23 +250,44 @@ func (s *pipe) send(ctx context.Context, stream grpc.ClientStream) error {
 			}
 			held = false
 			patience.Stop()
-			message, draining := s.next()
-			if message != nil {
-				if err := stream.SendMsg(message); err != nil {
-					s.unsend()
-					return err
-				}
-				continue
+			sent, err := s.sendNext()
+			if errors.Is(err, errPipelineDraining) {
+				return s.stream.CloseSend()
 			}
-			if draining {
-				return stream.CloseSend()
+			if err != nil {
+				return err
 			}
-			break
+			if !sent {
+				break
+			}
 		}
 	}
 }
 
-// next takes queued calls for one message, and marks them as sent; nil: there are none.
+// sendNext sends one message, if there are calls for one. After errPipelineDraining nobody sends another.
+func (s *pipe) sendNext() (sent bool, err error) {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	message, draining := s.next()
+	switch {
+	case draining:
+		return false, errPipelineDraining
+	case message == nil:
+		return false, nil
+	}
+	return true, s.transmit(message)
+}
+
+// transmit hands the latest message to gRPC. sending is held.
+func (s *pipe) transmit(message *ostrakapb.PipelineFrame) error {
+	err := s.stream.SendMsg(message)
+	if err != nil {
+		s.unsend()
+	}
+	return err
+}
+
+// next is packLocked, unless the node is about to stop.
 func (s *pipe) next() (message *ostrakapb.PipelineFrame, draining bool) {
 	s.mu.Lock()
 	if s.draining {
@@ -252,8 +298,13 @@ func (s *pipe) next() (message *ostrakapb.PipelineFrame, draining bool) {
 		return nil, true
 	}
 	defer s.mu.Unlock()
+	return s.packLocked(), false
+}
+
+// packLocked takes queued calls for one message, and marks them as sent; nil: there are none.
+func (s *pipe) packLocked() *ostrakapb.PipelineFrame {
 	if len(s.queue) == 0 {
-		return nil, false
+		return nil
 	}
 	h := s.owner.header()
 	h.Epoch = s.queue[0].epoch
@@ -293,11 +344,11 @@ func (s *pipe) next() (message *ostrakapb.PipelineFrame, draining bool) {
 	*buf = b
 	if joined == 0 {
 		ostrakapb.FreePipelineBuffer(buf)
-		return nil, false
+		return nil
 	}
-	message = new(ostrakapb.PipelineFrame)
+	message := new(ostrakapb.PipelineFrame)
 	message.Add(buf)
-	return message, false
+	return message
 }
 
 // unsend puts the calls of the latest message back into the queue, to fail as not sent. gRPC gives an error for a message only
@@ -328,11 +379,11 @@ func (s *pipe) refuse(calls []*pipelineCall) {
 }
 
 // receive hands answers to their callers until the stream ends; nil: in good order.
-func (s *pipe) receive(stream grpc.ClientStream) error {
+func (s *pipe) receive() error {
 	var frame ostrakapb.PipelineFrame
 	var answered []*pipelineCall
 	for {
-		err := stream.RecvMsg(&frame)
+		err := s.stream.RecvMsg(&frame)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -386,6 +437,7 @@ func (s *pipe) settleAll(answers *ostrakapb.AnswerReader, answered []*pipelineCa
 			s.owner.large.Store(true)
 		}
 		s.mu.Lock()
+		s.answered = max(s.answered, number)
 		if c := s.waiting.take(number); c != nil { // else its caller has gone
 			c.settleLocked(result, nil)
 			answered = append(answered, c)
@@ -410,83 +462,4 @@ func (s *pipe) spoke() {
 		s.silenced = false
 		s.owner.spoke()
 	}
-}
-
-// watch ends calls whose time is up. One goroutine looks at all calls of the stream every beat, so that a call needs no
-// timer of its own; it rests while there are none.
-func (s *pipe) watch(ctx context.Context) {
-	beat := time.NewTicker(s.owner.beat)
-	defer beat.Stop()
-	for {
-		beat.Stop()
-		select {
-		case <-s.watched:
-		case <-ctx.Done():
-			return
-		}
-		beat.Reset(s.owner.beat)
-		for busy := true; busy; {
-			select {
-			case now := <-beat.C:
-				busy = s.look(now)
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
-}
-
-// look ends the calls whose time is up; false: there are no calls.
-func (s *pipe) look(now time.Time) bool {
-	var woken []*pipelineCall
-	var suspicious []*shardRoute
-	s.mu.Lock()
-	silent := !s.silentSince.IsZero() && now.Sub(s.silentSince) >= s.owner.silence
-	if silent {
-		s.silentSince, s.silenced = now, true
-	}
-	for _, c := range s.queue {
-		if err := c.late(now, s.silenced); err != nil && c.settleLocked(nil, err) {
-			woken = append(woken, c)
-		}
-	}
-	for c := range s.waiting.all {
-		if err := c.late(now, s.silenced); err != nil {
-			s.waiting.take(c.number)
-			c.settleLocked(nil, err)
-			woken = append(woken, c)
-			continue
-		}
-		if c.write && !c.suspected && now.After(c.patience) {
-			c.suspected = true
-			suspicious = append(suspicious, c.route)
-		}
-	}
-	s.watching = len(s.queue)+s.waiting.count > 0
-	busy := s.watching
-	s.mu.Unlock()
-	for _, c := range woken {
-		c.wake()
-	}
-	if silent {
-		s.owner.silent()
-	}
-	for _, sr := range suspicious {
-		s.owner.suspect(sr)
-	}
-	return busy
-}
-
-// late is the error of a call that must not wait longer. silent: its node says nothing at all. A node that is slow but
-// speaks keeps the calls that it has, and answers them sooner or later: to send them again would only give it more to do. pipe.mu is held.
-func (c *pipelineCall) late(now time.Time, silent bool) error {
-	switch {
-	case now.After(c.deadline):
-		return errDeadline
-	case !now.After(c.patience):
-		return nil
-	case c.sent() && (c.held || !silent):
-		return nil
-	}
-	return errPatience
 }

@@ -345,7 +345,8 @@ func (b *brokenStream) SendMsg(any) error {
 // A message that gRPC does not take has not been sent, and its calls may be made again; those before it have been.
 func TestMessageThatWasNotTaken(t *testing.T) {
 	s, calls := testPipe(t, pipelineCallsMax+1) // two messages
-	if err := s.send(t.Context(), &brokenStream{takes: 1}); err != io.EOF {
+	s.stream = &brokenStream{takes: 1}
+	if err := s.send(t.Context()); err != io.EOF {
 		t.Fatal(err)
 	}
 	s.end(status.Error(codes.Unavailable, "broken"))
@@ -353,6 +354,37 @@ func TestMessageThatWasNotTaken(t *testing.T) {
 		if o := s.wait(t.Context(), c); o.sent != (i < pipelineCallsMax) || status.Code(o.err) != codes.Unavailable {
 			t.Fatalf("call %d: sent %v, %v", i, o.sent, o.err)
 		}
+	}
+}
+
+// A caller sends its own call only where the node has read all before it. No sender runs here.
+func TestALoneCallerSends(t *testing.T) {
+	s, _ := testPipe(t, 0)
+	j := joinTest{&countingStream{t: t, messages: make(chan int, 10)}, s}
+	s.stream = j.countingStream
+	call := func(why string, own bool) *pipelineCall {
+		t.Helper()
+		c := j.call(true, 1)[0]
+		if c.sent() != own {
+			t.Fatalf("%s: sent by its caller: %v", why, c.sent())
+		}
+		s.next()
+		return c
+	}
+	call("the stream may not be open yet", false)
+	j.answer(1)
+	call("all is answered", true)
+	call("another waits", false)
+	j.answer(2, 3)
+	s.abandon(call("all is answered again", true))
+	call("one has given up, and gRPC may still hold its message", false)
+	j.answer(5)
+
+	s.stream = new(brokenStream)
+	c := j.call(true, 1)[0]
+	s.end(status.Error(codes.Unavailable, "broken"))
+	if o := s.wait(t.Context(), c); o.sent || o.err == nil {
+		t.Errorf("a message that was not taken: sent %v, %v", o.sent, o.err)
 	}
 }
 
