@@ -20,6 +20,8 @@ var (
 	ErrNotConfirmed = errors.New("no majority confirmed the leader's term")
 	// ErrTooOld: the replica can't show that its state is as new as a read demands. The leader's is.
 	ErrTooOld = errors.New("this replica can't show that its state is new enough")
+	// ErrWouldWait: a read that demands AtOnce would have to wait.
+	ErrWouldWait = errors.New("the read would have to wait")
 	// ErrOverloaded: more is asked of the group than it can do. An *OverloadedError says when to come back.
 	ErrOverloaded = errors.New("the shard is overloaded")
 	// ErrNoSpace: there is no room for the log on the leader's disk, or on those of so many followers that nothing could be committed.

@@ -103,6 +103,9 @@ func (l *life) meet(ctx context.Context, d *Demand, began time.Time) error {
 		}
 		return nil
 	}
+	if d.AtOnce {
+		return ErrWouldWait
+	}
 	ago := d.MaxAge
 	if behind { // what was seen is committed: an answer to what is asked from now on covers it
 		ago = 0
@@ -260,6 +263,8 @@ type Demand struct {
 	MaxAge time.Duration
 	// Seen is what the read must see, at any level.
 	Seen Seen
+	// AtOnce: where the read would wait for other nodes or for the log, when it is opened or at any key, it fails with ErrWouldWait.
+	AtOnce bool
 }
 
 // Join makes it meet another demand of the level too.

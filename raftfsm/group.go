@@ -188,16 +188,22 @@ type Read struct {
 	opened store.Version
 	// leased: no majority was asked; the lease must still hold after each look into the store.
 	leased bool
+	atOnce bool // see Demand
 	waits  func()
 }
 
 // OnWait has f called before Get or Peek wait for the log, or for other nodes.
 func (r *Read) OnWait(f func()) { r.waits = f }
 
-func (r *Read) toWait() {
+// toWait comes before each wait; an error: there must be none.
+func (r *Read) toWait() error {
+	if r.atOnce {
+		return ErrWouldWait
+	}
 	if r.waits != nil {
 		r.waits()
 	}
+	return nil
 }
 
 // Read returns the store once it may be read as demanded. Errors as those of Write, ErrNotConfirmed and ErrTooOld; a
@@ -220,7 +226,7 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Read{ctx: ctx, life: l, machine: m, level: d.Level}
+	r := &Read{ctx: ctx, life: l, machine: m, level: d.Level, atOnce: d.AtOnce}
 	if d.Level == Stale {
 		began := time.Now()
 		r.late = l.meet(ctx, &d, began)
@@ -228,7 +234,7 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 			return nil, errNothingYet
 		}
 		r.age, r.aged = l.fresh.age(began)
-	} else if err := r.lead(ctx); err != nil {
+	} else if err := r.lead(); err != nil {
 		return nil, err
 	}
 	r.Store = m.store.Load() // after the age: what it tells of is in any later state
@@ -240,11 +246,30 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 var errNothingYet = fmt.Errorf("%w: it has applied nothing yet", ErrTooOld)
 
 // lead waits until the leader's state may be read: it holds all that was acknowledged before the call.
-func (r *Read) lead(ctx context.Context) error {
-	if r.leased = r.level == Lease && r.life.hasLease(); r.leased {
-		return r.life.waitApplied(ctx, r.life.raft.CommitIndex())
+func (r *Read) lead() error {
+	if r.leased = r.level == Lease && r.life.hasLease(); !r.leased {
+		return r.confirm()
 	}
-	return r.life.readIndex(ctx)
+	commit := r.life.raft.CommitIndex()
+	if r.life.hasApplied(commit) {
+		return nil
+	}
+	if err := r.toWait(); err != nil {
+		return err
+	}
+	return r.life.waitApplied(r.ctx, commit)
+}
+
+// confirm asks a majority. Once that has answered, no lease is needed any more.
+func (r *Read) confirm() error {
+	if err := r.toWait(); err != nil {
+		return err
+	}
+	if err := r.life.readIndex(r.ctx); err != nil {
+		return err
+	}
+	r.leased = false
+	return nil
 }
 
 // led tells whether what was just read counts. If the lease is over, a majority is asked instead, and it has to be read again.
@@ -252,9 +277,7 @@ func (r *Read) led() (counts bool, err error) {
 	if !r.leased || r.life.hasLease() {
 		return true, nil
 	}
-	r.leased = false
-	r.toWait()
-	return false, r.life.readIndex(r.ctx)
+	return false, r.confirm()
 }
 
 // Meets is ErrTooOld unless the state is as new as demanded.
@@ -377,7 +400,9 @@ func (r *Read) expiredUnlogged(m store.Meta) bool {
 // Hundreds may read a key that has just expired, and an entry for each would hold up the shard's writes. So who finds a tick on its way waits for
 // that, and looks again: it may have failed, or been stamped before the key expired. own: it was this read's.
 func (r *Read) logExpiry() (own bool, err error) {
-	r.toWait()
+	if err := r.toWait(); err != nil {
+		return false, err
+	}
 	l, done := r.life, make(chan struct{})
 	if l.expiring.CompareAndSwap(nil, &done) {
 		_, err := l.proposer.entry(r.ctx, &entry{Kind: entryTick})

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ostraka-db/ostraka/store"
 )
 
 // withLeases has the nodes of a cluster make promises, and answer by leases.
@@ -44,6 +46,39 @@ func TestALeaseLastsAsLongAsItWasPromised(t *testing.T) {
 		}
 		if held == 0 {
 			t.Error("a leader that was cut off has no lease at once")
+		}
+	})
+}
+
+// Each wait that a read may come to is an error for one that demands AtOnce.
+func TestReadsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestClusterWith(t, 3, 3, 1, nil, withLeases)
+		lead := c.leader(1)
+		time.Sleep(5 * time.Second)
+		if _, err := lead.group(1).Write(t.Context(), &store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v"), TTL: 100}, Session{}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		c.isolate(lead.id)
+		leased := Demand{Level: Lease, AtOnce: true}
+		r, got, err := lead.read(leased)
+		if err != nil || got != "v" {
+			t.Fatalf("with a lease: %q, %v", got, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+		for why, d := range map[string]Demand{
+			"a majority": {AtOnce: true}, "an age": {Level: Stale, MaxAge: time.Nanosecond, AtOnce: true}, "an expiry": leased,
+		} {
+			if _, _, err := lead.read(d); !errors.Is(err, ErrWouldWait) {
+				t.Errorf("a read that needs %s: %v", why, err)
+			}
+		}
+		time.Sleep(time.Second)
+		for range 2 { // that the first key has failed is no leave for the next
+			if _, _, _, err := r.Get([]byte("other"), nil); !errors.Is(err, ErrWouldWait) {
+				t.Errorf("the lease has ended since the read began: %v", err)
+			}
 		}
 	})
 }

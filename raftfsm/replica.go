@@ -524,10 +524,7 @@ func (l *life) readIndex(ctx context.Context) error {
 // waitApplied waits until the machine holds every entry up to index that it will ever see. No-ops and barriers
 // never reach it; up to a ready leader's floor all is applied, and above it storage knows which are which.
 func (l *life) waitApplied(ctx context.Context, index uint64) error {
-	if l.fsm.applied.load() >= index {
-		return nil
-	}
-	if lead := l.leads.Load(); lead != nil && index <= lead.floor {
+	if l.hasApplied(index) {
 		return nil
 	}
 	done := l.fsm.applied.reached(l.stores.Log.LastVisible(index))
@@ -544,6 +541,12 @@ func (l *life) waitApplied(ctx context.Context, index uint64) error {
 		l.fsm.applied.forget(done)
 		return ErrStopped
 	}
+}
+
+// hasApplied holds where that is known without a look at the log.
+func (l *life) hasApplied(index uint64) bool {
+	lead := l.leads.Load()
+	return l.fsm.applied.load() >= index || lead != nil && index <= lead.floor
 }
 
 // errNotCaughtUp: a transfer's target has not lately acknowledged what the leader has.

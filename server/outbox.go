@@ -125,31 +125,28 @@ func (a *answerWriter) write(w *raftfsm.Write) {
 	a.any(w.Number, resultOf(&w.Op, w.Result))
 }
 
-// read reads a key and answers with what it holds. dst is room for the value, which comes back for the next one.
-func (a *answerWriter) read(from *shardReader, r *keyRead, dst []byte) []byte {
+// read reads a key and answers with what it holds; an error: it has not answered. dst is room for the value, which comes back for the next one.
+func (a *answerWriter) read(from *shardReader, r *keyRead, dst []byte) (_ []byte, err error) {
 	defer func() {
 		if got := recover(); got != nil {
 			a.pipeline.kv.panicked(fmt.Sprint(got), debug.Stack())
-			a.refuse(r.number, errPanicked)
+			err = errPanicked
 		}
 	}()
 	if r.valueless {
 		got, err := from.ttl(r.key, r.demand)
-		if err != nil {
-			a.refuse(r.number, err)
-			return dst
+		if err == nil {
+			a.any(r.number, &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Ttl{Ttl: got}})
 		}
-		a.any(r.number, &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Ttl{Ttl: got}})
-		return dst
+		return dst, err
 	}
 	var got ostrakapb.GetResponse
 	if err := from.lookUp(r.key, dst, r.demand, &got); err != nil {
-		a.refuse(r.number, err)
-		return dst
+		return dst, err
 	}
 	a.count++
 	*a.buf = ostrakapb.AppendGetAnswer(*a.buf, r.number, &got)
-	return got.Value
+	return got.Value, nil
 }
 
 // refuse answers a call that failed.

@@ -250,6 +250,9 @@ func (p *pipeline) read(group *readGroup) {
 		}
 		return
 	}
+	if p.answerAtOnce(group) {
+		return
+	}
 	select {
 	case p.groups <- group:
 	default:

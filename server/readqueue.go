@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 )
 
@@ -59,6 +60,35 @@ func (q *readQueue) pop() *openReads {
 	r := q.first
 	q.first, r.behind = r.behind, nil
 	return r
+}
+
+// answerAtOnce answers a read that might have to wait and seldom does, as one by lease, if it is the stream's only call and does not. So a lone caller is spared a reader
+// and a timer. false: nothing was done. It needs no turn, since there is nobody to take turns with.
+func (p *pipeline) answerAtOnce(group *readGroup) bool {
+	d := group.demand
+	if d.Level == raftfsm.Linearizable || !p.hasOneCall() {
+		return false
+	}
+	d.AtOnce = true
+	from, err := openReader(p.ctx, group.shard, group.replica, d)
+	if err != nil {
+		return false
+	}
+	read, out := &group.reads[0], p.newAnswers()
+	if _, err := out.read(&from, read, nil); err != nil {
+		ostrakapb.FreePipelineBuffer(out.buf)
+		return false
+	}
+	out.room = readRoom(read.key)
+	p.kv.reads.Count(0, 1, 0)
+	p.put(out)
+	return true
+}
+
+func (p *pipeline) hasOneCall() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.open == 1
 }
 
 // answerReads answers a group, as far as there is room. It does not wait for that. more: others may have a turn now.
@@ -183,7 +213,10 @@ func (p *pipeline) answer(r *openReads, limit raftfsm.DelayLimit, turn bool) (mo
 			refused++
 		} else if turn {
 			r.from.warm(r.group, r.answered)
-			value = out.read(&r.from, read, value[:0])
+			var err error
+			if value, err = out.read(&r.from, read, value[:0]); err != nil {
+				out.refuse(read.number, err)
+			}
 			taken++
 		} else {
 			break

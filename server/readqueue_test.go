@@ -96,18 +96,22 @@ func (all *valueReplicas) replica(id shard.ID) (replica, bool) {
 
 func (r valueReplica) open(ctx context.Context, d raftfsm.Demand) (reader, error) {
 	from, err := r.fakeReplica.open(ctx, d)
-	return &valueReader{reader: from, all: r.all}, err
+	return &valueReader{reader: from, all: r.all, atOnce: d.AtOnce}, err
 }
 
 type valueReader struct {
 	reader
-	all   *valueReplicas
-	waits func()
+	all    *valueReplicas
+	waits  func()
+	atOnce bool
 }
 
 func (r *valueReader) OnWait(f func()) { r.waits = f }
 
 func (r *valueReader) Get(_, dst []byte) ([]byte, store.Meta, bool, error) {
+	if r.atOnce && r.all.stuck != nil {
+		return dst, store.Meta{}, false, raftfsm.ErrWouldWait
+	}
 	if r.all.gets.Add(1) == 1 && r.all.stuck != nil {
 		r.waits()
 		<-r.all.stuck
@@ -276,6 +280,33 @@ func TestReadsPassOneThatWaits(t *testing.T) {
 			}
 		}
 		close(all.stuck)
+	})
+}
+
+// A lone read by lease is answered once, whether or not it has to wait, and while it does the stream is read on.
+func TestALoneReadByLease(t *testing.T) {
+	streamTest(t, 10, func(t *testing.T, s *heldStream, all *valueReplicas) {
+		read := readOf(1)
+		read.GetGet().Level = ostrakapb.ReadLevel_READ_LEVEL_LEASE
+		next := func(want uint64) {
+			t.Helper()
+			s.take(t, <-s.answers, func(number uint64, r *ostrakapb.OpResult) {
+				if number != want || len(r.GetGet().GetValue()) != 10 {
+					t.Errorf("call %d is answered, want %d: %v", number, want, r)
+				}
+			})
+			synctest.Wait()
+		}
+		all.stuck = make(chan struct{})
+		waits := s.ask(t, read, time.Hour)
+		synctest.Wait()
+		next(s.ask(t, read, time.Hour))
+		close(all.stuck)
+		next(waits)
+		all.stuck = nil
+		for range 2 {
+			next(s.ask(t, read, time.Hour))
+		}
 	})
 }
 
