@@ -46,7 +46,11 @@ func TestGrows(t *testing.T) {
 		"persist":                        {Op{Kind: OpPersist, Key: []byte("held")}, false},
 		"touch":                          {Op{Kind: OpTouch, Key: []byte("held")}, false},
 		"a batch that adds to a counter": {Op{Kind: OpBatch, Batch: &Batch{Then: []Op{{Kind: OpIncrement, Key: []byte("held")}, {Kind: OpGet, Key: []byte("new")}}}}, false},
-		"a batch with something new":     {Op{Kind: OpBatch, Batch: &Batch{Then: []Op{{Kind: OpDelete, Key: []byte("held")}}, Else: []Op{{Kind: OpSet, Key: []byte("new")}}}}, true},
+		"a batch that makes its own condition true": {Op{Kind: OpBatch, Batch: &Batch{Then: []Op{{Kind: OpDelete, Key: []byte("held")},
+			{Kind: OpSet, Key: []byte("held"), Value: []byte("123456"), Condition: CondAbsent}}}}, true},
+		"a batch that fills an expired key's room twice": {Op{Kind: OpBatch, Batch: &Batch{Then: []Op{{Kind: OpSet, Key: []byte("expired"), Value: []byte("12345")},
+			{Kind: OpAppend, Key: []byte("expired"), Value: []byte("12345")}}}}, true},
+		"a batch with something new": {Op{Kind: OpBatch, Batch: &Batch{Then: []Op{{Kind: OpDelete, Key: []byte("held")}}, Else: []Op{{Kind: OpSet, Key: []byte("new")}}}}, true},
 	} {
 		if got := s.Grows(1, &test.op); got != test.want {
 			t.Errorf("%s: %v", name, got)
