@@ -223,8 +223,7 @@ func (w *batchWork) at(key []byte) *batchKey {
 		}
 	}
 	k := &batchKey{hash: hash, now: record{key: key, slot: w.slot}}
-	if ref := s.index.Find(&w.table.keys, hash, key); ref != 0 {
-		k.held = s.items.record(ref)
+	if s.findLocked(w.table, hash, key, &k.held) {
 		k.over = over(s.endOfLocked(&k.held), s.time)
 		if k.exists = !k.over; k.exists {
 			k.now = k.held

@@ -74,11 +74,8 @@ func (s *Store) endOfLeaseLocked(r *record) Time {
 }
 
 func (s *Store) leaseLocked(t *table, name []byte) (lease record, ok bool) {
-	ref := s.index.Find(&t.keys, s.index.Hash(name), name)
-	if ref == 0 {
-		return record{}, false
-	}
-	return decodeItem(s.items.cells.Bytes(ref)), true
+	ok = s.findLocked(t, s.index.Hash(name), name, &lease)
+	return lease, ok
 }
 
 // attached appends what is attached to a key of slot, in order of the keys. Writer only.
