@@ -44,6 +44,19 @@ func (l *largest) offer(slot uint16, key []byte, bytes int64) {
 	l.settleLocked()
 }
 
+// withdraw takes an item out that is gone, or gives way to a smaller one: it would keep others out.
+func (l *largest) withdraw(r *record) {
+	if int64(len(r.key)+len(r.value)) < l.floor.Load() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if at := l.placeLocked(r.key); at >= 0 {
+		l.keys = slices.Delete(l.keys, at, at+1)
+		l.settleLocked()
+	}
+}
+
 func (l *largest) placeLocked(key []byte) int {
 	return slices.IndexFunc(l.keys, func(k LargeKey) bool { return string(k.Key) == string(key) })
 }
@@ -61,7 +74,7 @@ func (l *largest) settleLocked() {
 	l.floor.Store(floor)
 }
 
-// Largest returns at most limit, up to 16, of the largest keys, the largest first.
+// Largest returns at most limit, up to 16, of the largest keys, the largest first. Each is looked up: an audit offers keys as they were when it began.
 func (s *Store) Largest(limit int) []LargeKey {
 	l := &s.largest
 	l.mu.Lock()

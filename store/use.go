@@ -10,8 +10,8 @@ import (
 // What is read and written is counted per slot, and the busiest keys are known, so cheaply that it is always on:
 //
 //	writes  every one, by the writer, which holds the table anyway
-//	reads   one of sampleEvery, drawn at random, which then counts as that many
-//	keys    of reads that are sampled, and of every sampleEvery-th write, a sketch of keysKept keys
+//	reads   one of sampleEvery, which then counts as that many
+//	keys    of one read or write in sampleEvery, a sketch of keysKept keys
 //
 // Windows come from outside, by Rotate: nothing here knows the time. Nothing of this is the same on two replicas, and nothing of it
 // may show in a result.
@@ -50,12 +50,13 @@ type HotKey struct {
 	Reads, Writes, Error uint64
 }
 
-// countRead counts one, and draws whether it is sampled. The count is hashed: of every 64th, keys that are read in turn might show always or never.
-func (s *Store) countRead() (sampled bool) {
-	return fold(s.reads.Add(1)*hashSeed, hashLow)&(sampleEvery-1) == 0
-}
+// sampled tells whether the n-th use is. The count is hashed: of every 64th, keys that are used in turn might show always or never.
+func sampled(n uint64) bool { return fold(n*hashSeed, hashLow)&(sampleEvery-1) == 0 }
 
-// noteRead counts a read of a key that was sampled. The key's slot is owned. Under the lock, for reading.
+// countRead counts one, and tells whether it is sampled.
+func (s *Store) countRead() bool { return sampled(s.reads.Add(1)) }
+
+// noteReadLocked counts a read of a key that was sampled. The key's slot is owned. Under the lock, for reading.
 func (s *Store) noteReadLocked(t *table, slot uint16, hash uint64, key []byte) {
 	t.use.reads.Add(sampleEvery)
 	s.hot.offer(hash, slot, key, sampleEvery, 0)
@@ -64,7 +65,7 @@ func (s *Store) noteReadLocked(t *table, slot uint16, hash uint64, key []byte) {
 // noteWriteLocked counts a write.
 func (s *Store) noteWriteLocked(t *table, slot uint16, hash uint64, key []byte) {
 	t.use.writes++
-	if s.writesSeen++; s.writesSeen&(sampleEvery-1) == 0 {
+	if s.writesSeen++; sampled(s.writesSeen) {
 		s.hot.offer(hash, slot, key, 0, sampleEvery)
 	}
 }

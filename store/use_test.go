@@ -98,6 +98,18 @@ func TestHottest(t *testing.T) {
 	}
 }
 
+func TestKeysWrittenInTurnAreAllHot(t *testing.T) {
+	s := New(DefaultLimits())
+	s.Own(1)
+	for i := range 40_000 {
+		s.Apply(1, &Op{Kind: OpSet, Key: []byte{byte(i % 2)}})
+	}
+	s.Rotate()
+	if hot := s.Hottest(9); len(hot) != 2 || hot[0].Writes > 25_000 || hot[1].Writes < 15_000 {
+		t.Errorf("%+v", hot)
+	}
+}
+
 func TestSketchLeavesLongKeysOut(t *testing.T) {
 	var k sketch
 	k.offer(1, 1, make([]byte, sketchKeyBytesMax+1), 1, 0)
@@ -147,6 +159,24 @@ func TestLargest(t *testing.T) {
 	want = append(want, want[len(want)-1]-10)
 	if got := sizes(); !slices.Equal(got, want) {
 		t.Errorf("after an audit: %v, want %v", got, want)
+	}
+}
+
+// Nobody asks for the largest keys between their end and the write of a smaller one.
+func TestDeletedKeysKeepNoneFromBeingLargest(t *testing.T) {
+	for _, end := range []OpKind{OpDelete, OpSet} {
+		s := New(DefaultLimits())
+		s.Own(1)
+		for i := range byte(largestKept) {
+			s.Apply(1, &Op{Kind: OpSet, Key: []byte{i}, Value: make([]byte, 1000)})
+		}
+		for i := range byte(largestKept) {
+			s.Apply(1, &Op{Kind: end, Key: []byte{i}})
+		}
+		s.Apply(1, &Op{Kind: OpSet, Key: []byte("small")})
+		if got := s.Largest(1); len(got) != 1 || string(got[0].Key) != "small" {
+			t.Errorf("after ops of kind %d: %+v", end, got)
+		}
 	}
 }
 

@@ -27,6 +27,9 @@ func (s *Store) replaceLocked(t *table, hash uint64, held, next *record, item []
 		}
 		t.stats.subtract(held, heldChecksum)
 		s.stats.subtract(held, heldChecksum)
+		if len(next.value) < len(held.value) {
+			s.largest.withdraw(held)
+		}
 	}
 	t.stats.add(next, checksum)
 	s.stats.add(next, checksum)
@@ -130,6 +133,7 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	checksum := r.checksum()
 	t.stats.subtract(r, checksum)
 	s.stats.subtract(r, checksum)
+	s.largest.withdraw(r)
 	s.index.Remove(&t.keys, hash, r.key)
 	s.byKey.Remove(r.key)
 	s.removeDeadlineLocked(t, r)
@@ -140,6 +144,7 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 func (s *Store) forgetLocked(ref arena.Ref) {
 	r := s.items.record(ref)
 	s.stats.subtract(&r, r.checksum())
+	s.largest.withdraw(&r)
 	s.byKey.Remove(r.key)
 	if r.expiresAt != 0 {
 		s.deadlines.Remove(s.items.dueKey(ref))

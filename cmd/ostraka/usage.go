@@ -122,8 +122,8 @@ func (a *app) hotkeysCommand() *cobra.Command {
 		Use:   "hotkeys",
 		Short: "Show the keys that are used most, and the largest ones",
 		Long: `The hottest keys are those of the last five seconds, found in samples of one use in 64: a key that gets more than a hundredth of its shard's
-uses is among them. ± is by how much reads and writes together may be too high. The largest keys are known from writes, and made
-complete as nodes compare their replicas (every ten minutes).`,
+uses is among them, unless it is longer than 1 KiB. ± is by how much reads and writes together may be too high. The largest keys, 16 of
+each shard at most, are known from writes, and made complete as nodes compare their replicas (every ten minutes, less often with millions of keys).`,
 		Example: "  ostraka hotkeys\n  ostraka hotkeys --top 3 --json",
 		Args:    cobra.NoArgs,
 	}
