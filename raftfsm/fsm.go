@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
+	"github.com/ostraka-db/ostraka/store"
 )
 
 // machine is the state that a group replicates: shardMachine holds keys, metaMachine the cluster's own state.
@@ -55,6 +56,8 @@ type fsm struct {
 	ctx context.Context
 	// installs counts restores of one identical snapshot with nothing applied in between (raft#697).
 	installs installCounter
+	// damaged: a snapshot was given up for store.ErrDamaged.
+	damaged atomic.Bool
 }
 
 // halted answers an entry that was not applied because the replica stopped at it or before.
@@ -154,6 +157,9 @@ func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log, haste: haste(s.state.sharedBytes())}
 	}
 	if err := s.state.persist(out); err != nil {
+		if errors.Is(err, store.ErrDamaged) {
+			s.fsm.damaged.Store(true)
+		}
 		return errors.Join(err, sink.Cancel())
 	}
 	return sink.Close()

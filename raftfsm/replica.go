@@ -47,6 +47,9 @@ type replica struct {
 	current atomic.Pointer[life]
 	// restarts counts lives after the first; for metrics and tests.
 	restarts atomic.Uint32
+	// reread: it was restarted for damage in its memory, and has written no snapshot since. What the disk gives it once more is no fault of
+	// memory, and further restarts would only keep it from being compared with its peers.
+	reread atomic.Bool
 }
 
 // life is one raft instance and what belongs to it.

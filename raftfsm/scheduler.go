@@ -192,7 +192,9 @@ func (s *scheduler) snapshots() {
 			defer func() { <-places }()
 			var err error
 			if !short || l.raft.AppliedIndex() > l.snapshotIndex() { // a short disk asks at every beat
-				err = l.raft.Snapshot().Error()
+				if err = l.raft.Snapshot().Error(); err == nil {
+					r.reread.Store(false)
+				}
 			}
 			if err != nil && l.ctx.Err() == nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !errors.Is(err, raft.ErrRaftShutdown) {
 				r.log.Error("snapshot failed; the log is kept", "error", err)
@@ -218,7 +220,7 @@ const identicalInstallsMax = 3
 
 // watch restarts groups that raft has left in a state it won't leave by itself: a leader that has refused
 // entries for a transfer over three election timeouts (raft#696), and a follower that is sent one and the
-// same snapshot again and again (raft#697).
+// same snapshot again and again (raft#697). And those whose memory a snapshot has found damaged: their last one, and the log, are sound.
 func (s *scheduler) watch() {
 	for _, r := range s.host.replicas() {
 		l := r.current.Load()
@@ -229,6 +231,7 @@ func (s *scheduler) watch() {
 		if reason == "" {
 			continue
 		}
+		r.reread.Store(l.fsm.damaged.Load())
 		if err := r.restart(reason); err != nil {
 			s.host.cfg.Fatal(err)
 		}
@@ -243,6 +246,9 @@ func (l *life) stuck() string {
 	}
 	if l.fsm.installs.count.Load() > identicalInstallsMax {
 		return "the same snapshot was installed again and again"
+	}
+	if l.fsm.damaged.Load() && !l.replica.reread.Load() {
+		return "its memory is damaged, and is read from the disk again"
 	}
 	return ""
 }

@@ -106,6 +106,9 @@ func (f *frozenShard) persist(out io.Writer) error {
 			return fmt.Errorf("writing slot %d: %w", slot, err)
 		}
 	}
+	if err := f.view.Check(); err != nil {
+		return err
+	}
 	if format == snapshotPlain {
 		w.array(3)
 	} else {

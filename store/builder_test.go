@@ -18,6 +18,9 @@ func rebuild(t testing.TB, v *store.View, limits store.Limits) *store.Store {
 			t.Fatalf("slot %d: %v", slot, err)
 		}
 	}
+	if err := v.Check(); err != nil {
+		t.Fatal(err)
+	}
 	s, err := b.Finish(v.Version(), v.Time())
 	if err != nil {
 		t.Fatal(err)

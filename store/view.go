@@ -14,6 +14,8 @@ var (
 	// ErrViewBroken is a read of a view that had to give way: keeping what was overwritten since the freeze took all the memory
 	// that references reach. Its reader begins again with a new one.
 	ErrViewBroken = errors.New("store: view was given up for room")
+	// ErrDamaged: what lies in memory is not what was written there.
+	ErrDamaged = errors.New("store: what is in memory does not match its checksum")
 	// ErrSlotNotInView is a read of a slot that the store did not own when it was frozen, or that was
 	// read already.
 	ErrSlotNotInView = errors.New("store: slot is not in the view, or was read already")
@@ -55,6 +57,8 @@ type View struct {
 	// be waited for under the lock.
 	refs  []arena.Ref
 	heads []uint64
+	// shown is the checksum of all that the reader was given.
+	shown uint64
 
 	// All below is guarded by store.mu.
 	pending slotSet                // not read yet, or being read
@@ -162,9 +166,19 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 			v.store.items.load(&r)
 			v.store.mu.RUnlock()
 		}
+		v.shown += r.checksum()
 		if err := fn(Item{Key: r.key, Value: r.value, Version: r.version, ExpiresAt: max(r.expiresAt, 0), Lease: r.lease}); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// Check is for who has read all slots: ErrDamaged, unless they showed what had been written. A store that is built from them makes its checksums anew,
+// and would take a bit that has flipped here for the truth.
+func (v *View) Check() error {
+	if v.shown != v.stats.Checksum {
+		return ErrDamaged
 	}
 	return nil
 }
