@@ -522,7 +522,7 @@ type Status struct {
 	Version               store.Version
 	// Reads of keys since the replica began, estimated from samples.
 	Reads uint64
-	// Alarm: see Group.Alarm.
+	// Alarm: see Host.Alarm.
 	Alarm string
 	// Queue is of the writes that this replica was given since raft was started for it.
 	Queue DelayStats
@@ -536,7 +536,7 @@ func (g *Group) Status() Status {
 		st := m.store.Load()
 		stats := st.Stats()
 		s.Keys, s.Bytes, s.Expiring = uint64(stats.Keys), uint64(stats.Bytes), uint64(stats.Expiring)
-		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.Alarm(), st.Reads()
+		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.replica.host.Alarm(g.spec.Shard), st.Reads()
 	}
 	return s
 }

@@ -49,6 +49,9 @@ type Verification struct {
 	Keys, Bytes int64
 	Replicas    []VerifiedReplica
 	Differences []Difference
+
+	// unchecked: they had differed before, and one of those that did has not answered.
+	unchecked bool
 }
 
 // VerifiedReplica is a member of the group, and why it said nothing; nil: it did.
@@ -151,7 +154,7 @@ func (h *Host) Verify(ctx context.Context, group shard.ID, from uint16, asked bo
 	for i := range result.Differences[:min(len(result.Differences), differencesMax)] {
 		r.settle(ctx, &result.Differences[i])
 	}
-	h.verifier.note(g, result)
+	h.verifier.note(result)
 	return result, nil
 }
 
@@ -328,8 +331,8 @@ type verifier struct {
 
 	mu    sync.Mutex
 	stats VerifyStats
-	// known are differences that were not settled, by group and slot.
-	known map[*Group]map[uint16]Difference
+	// alarms are differences that no later look has found gone, by shard and slot. They outlive a replica: a leader that is odd stops itself.
+	alarms map[shard.ID]map[uint16]alarm
 
 	// The verify job's goroutine only.
 	next  map[*Group]uint16
@@ -338,56 +341,73 @@ type verifier struct {
 }
 
 func newVerifier() *verifier {
-	return &verifier{known: make(map[*Group]map[uint16]Difference), next: make(map[*Group]uint16), begun: make(map[*Group]time.Time), open: make(map[*Group]bool)}
+	return &verifier{alarms: make(map[shard.ID]map[uint16]alarm), next: make(map[*Group]uint16), begun: make(map[*Group]time.Time), open: make(map[*Group]bool)}
 }
 
 // open tells whether replicas differ and another look may settle it: one did not answer, or could not be stopped.
 func (v *Verification) open() bool {
 	silent := slices.ContainsFunc(v.Replicas, func(r VerifiedReplica) bool { return r.Err != nil })
-	return slices.ContainsFunc(v.Differences, func(d Difference) bool { return d.NotFenced != nil || silent && len(d.Odd) == 0 })
+	return v.unchecked || slices.ContainsFunc(v.Differences, func(d Difference) bool { return d.NotFenced != nil || silent && len(d.Odd) == 0 })
+}
+
+// alarm is a difference, and when it was seen last.
+type alarm struct {
+	Difference
+	seen time.Time
+}
+
+// lacks tells whether a replica said nothing that had a part in an earlier difference, and was not stopped for it.
+func (v *Verification) lacks(d *Difference) bool {
+	return slices.ContainsFunc(v.Replicas, func(r VerifiedReplica) bool {
+		said := slices.ContainsFunc(d.Says, func(s ReplicaSum) bool { return s.Replica == r.Replica })
+		return r.Err != nil && said && !slices.Contains(d.Fenced, r.Member)
+	})
 }
 
 // note counts a verification, and remembers what differed.
-func (v *verifier) note(g *Group, result *Verification) {
+func (v *verifier) note(result *Verification) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.stats.Slots += uint64(result.Slots)
 	if !result.More {
 		v.stats.Passes++
 	}
-	known := v.known[g]
-	for slot := range known {
-		if slot >= result.From && slot < result.To {
-			delete(known, slot)
+	alarms := v.alarms[result.Shard]
+	for slot, a := range alarms {
+		switch {
+		case slot < result.From || slot >= result.To:
+		case result.lacks(&a.Difference):
+			result.unchecked = true
+		default:
+			delete(alarms, slot)
 		}
 	}
 	for _, d := range result.Differences {
 		v.stats.Differences++
 		v.stats.Fenced += uint64(len(d.Fenced))
-		if known == nil {
-			known = make(map[uint16]Difference)
-			v.known[g] = known
+		if alarms == nil {
+			alarms = make(map[uint16]alarm)
+			v.alarms[result.Shard] = alarms
 		}
-		if len(known) < differencesMax {
-			known[d.Slot] = d
+		if len(alarms) < differencesMax {
+			alarms[d.Slot] = alarm{d, time.Now()}
 		}
-	}
-	if len(known) == 0 {
-		delete(v.known, g)
 	}
 }
 
-// Alarm says in which slots the replicas of this group differed when last looked at, if it is led here; empty: in none.
-func (g *Group) Alarm() string {
-	v := g.replica.host.verifier
+// Alarm says in which slots a shard's replicas differed when this node last compared them; empty: in none. A node that does not lead the
+// shard any more can't look again, and says so for VerifyConfig.PassEvery, within which the new leader begins a pass.
+func (h *Host) Alarm(id shard.ID) string {
+	g, here := h.Group(id)
+	leads := here && g.IsLeader()
+	v := h.verifier
 	v.mu.Lock()
+	defer v.mu.Unlock()
 	var all []string
-	for _, d := range v.known[g] {
-		all = append(all, d.String())
-	}
-	v.mu.Unlock()
-	if len(all) == 0 || !g.IsLeader() {
-		return ""
+	for _, a := range v.alarms[id] {
+		if leads || time.Since(a.seen) < h.cfg.Verify.PassEvery {
+			all = append(all, a.String())
+		}
 	}
 	slices.Sort(all)
 	return strings.Join(all, "; ")
@@ -451,7 +471,4 @@ func (v *verifier) forget(g *Group) {
 	delete(v.next, g)
 	delete(v.begun, g)
 	delete(v.open, g)
-	v.mu.Lock()
-	delete(v.known, g)
-	v.mu.Unlock()
 }

@@ -168,8 +168,8 @@ func TestVerifySoundReplicas(t *testing.T) {
 		if s := lead.host.VerifyStats(); slots != 10*store.SlotCount || s.Slots != uint64(slots) || s.Passes != 10 || s.Differences != 0 || s.Keys < 2000 || keys < 2000 {
 			t.Errorf("%d slots, %d keys, %+v", slots, keys, s)
 		}
-		if len(c.fenced) > 0 || lead.group(1).Alarm() != "" {
-			t.Errorf("fenced %v, alarm %q", c.fenced, lead.group(1).Alarm())
+		if len(c.fenced) > 0 || lead.host.Alarm(1) != "" {
+			t.Errorf("fenced %v, alarm %q", c.fenced, lead.host.Alarm(1))
 		}
 	})
 }
@@ -179,8 +179,10 @@ func TestVerifyFindsTheOddOne(t *testing.T) {
 	for _, who := range []string{"a follower", "the leader"} {
 		t.Run(who, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newVerifyTest(t, 3, nil)
-				odd := c.fill()
+				const passEvery = 20 * time.Second
+				c := newVerifyTest(t, 3, func(cfg *Config) { cfg.Verify.PassEvery = passEvery })
+				finder := c.fill()
+				odd := finder
 				if who == "a follower" {
 					odd = c.follower(1)
 				}
@@ -194,6 +196,9 @@ func TestVerifyFindsTheOddOne(t *testing.T) {
 				if !slices.Equal(c.fenced, []shard.ReplicaID{id}) {
 					t.Errorf("fenced: %v", c.fenced)
 				}
+				if alarm := finder.host.Alarm(1); alarm != found[0].String() {
+					t.Errorf("alarm %q", alarm)
+				}
 				lead := c.lead()
 				if got, ok, err := lead.get(1, "key7", Linearizable); got != "v" || !ok || err != nil {
 					t.Errorf("after it: %q, %v, %v", got, ok, err)
@@ -204,6 +209,10 @@ func TestVerifyFindsTheOddOne(t *testing.T) {
 							t.Errorf("%+v, %v", r, v.Differences)
 						}
 					}
+				}
+				time.Sleep(passEvery)
+				if alarm := finder.host.Alarm(1); alarm != "" {
+					t.Errorf("the alarm stays: %q", alarm)
 				}
 				if who == "a follower" {
 					if s := lead.host.VerifyStats(); s.Differences != 1 || s.Fenced != 1 {
@@ -235,16 +244,16 @@ func TestVerifyUndecided(t *testing.T) {
 				if len(found) != 1 || len(found[0].Odd) != 0 || len(found[0].Says) != nodes || !strings.Contains(found[0].String(), "no majority") {
 					t.Errorf("%+v", found)
 				}
-				if alarm := lead.group(1).Alarm(); !strings.Contains(alarm, "no majority agrees") || lead.group(1).Status().Alarm != alarm {
+				if alarm := lead.host.Alarm(1); !strings.Contains(alarm, "no majority agrees") || lead.group(1).Status().Alarm != alarm {
 					t.Errorf("alarm %q", alarm)
 				}
-				if c.follower(1).group(1).Alarm() != "" {
+				if c.follower(1).host.Alarm(1) != "" {
 					t.Error("a follower raises it too")
 				}
 				lead.mustSet(1, "key7", "v") // versions are equal again
 				c.converged(1)
-				if found := differencesOf(c.verifyAll()); len(found) > 0 || lead.group(1).Alarm() != "" {
-					t.Errorf("%+v, alarm %q", found, lead.group(1).Alarm())
+				if found := differencesOf(c.verifyAll()); len(found) > 0 || lead.host.Alarm(1) != "" {
+					t.Errorf("%+v, alarm %q", found, lead.host.Alarm(1))
 				}
 				if len(c.fenced) > 0 {
 					t.Errorf("fenced: %v", c.fenced)
@@ -323,7 +332,7 @@ func TestVerifyOnceAllAnswer(t *testing.T) {
 		odd.spoil("key7", "w")
 		away := c.nodes[slices.IndexFunc(c.nodes, func(n *testNode) bool { return n != lead && n != odd })]
 		away.kill()
-		c.eventually("nobody can tell", func() bool { return strings.Contains(lead.group(1).Alarm(), "no majority") })
+		c.eventually("nobody can tell", func() bool { return strings.Contains(lead.host.Alarm(1), "no majority") })
 		away.restart()
 		back := time.Now()
 		c.eventually("it is found", func() bool { return lead.host.VerifyStats().Fenced == 1 })
@@ -332,6 +341,56 @@ func TestVerifyOnceAllAnswer(t *testing.T) {
 		}
 		if !slices.Equal(c.fenced, []shard.ReplicaID{c.replicaOn(1, odd.id)}) {
 			t.Errorf("fenced: %v", c.fenced)
+		}
+	})
+}
+
+// That those agree who answer says nothing of one that differed.
+func TestSilenceEndsNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVerifyTest(t, 3, nil)
+		lead, odd := c.fill(), c.follower(1)
+		slot := odd.spoil("key7", "w")
+		other := c.nodes[slices.IndexFunc(c.nodes, func(n *testNode) bool { return n != lead && n != odd })]
+		for _, away := range []*testNode{other, odd} {
+			away.kill()
+			v, err := lead.host.Verify(t.Context(), 1, slot, true)
+			if err != nil || !v.open() || lead.host.Alarm(1) == "" {
+				t.Fatalf("without %s: %+v, %v, alarm %q", away.id, v, err, lead.host.Alarm(1))
+			}
+			away.restart()
+			time.Sleep(5 * time.Second)
+		}
+		if found := differencesOf(c.verifyAll()); len(found) > 0 || lead.host.Alarm(1) != "" { // its start has mended it
+			t.Errorf("%v, alarm %q", found, lead.host.Alarm(1))
+		}
+	})
+}
+
+// A bit that has flipped does not get into a snapshot, and from there into other replicas. Even one without peers mends itself, time and again.
+func TestSnapshotsDontKeepDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 1, 1, func(cfg *Config) { cfg.Snapshots.LogEntries = 10 })
+		n, key, value := c.leader(1), []byte("k"), strings.Repeat("v", 20<<10) // so large that a scan shows it where it lies
+		n.mustSet(1, "k", value)
+		for round := range uint32(2) {
+			l, m, _ := n.group(1).life()
+			before := l.snapshotIndex()
+			m.store.Load().Scan(key, nil, 1, 0, func(_, value []byte, _ store.Meta) bool {
+				value[0] ^= 1
+				return false
+			})
+			for range 10 {
+				n.mustSet(1, "other", "v")
+			}
+			c.eventually("a snapshot", func() bool {
+				l, _, err := n.group(1).life()
+				return err == nil && l.snapshotIndex() > before
+			})
+			got, _, err := c.leader(1).get(1, "k", Linearizable)
+			if restarts := n.group(1).Status().Restarts; err != nil || got != value || restarts != round+1 {
+				t.Fatalf("%.5q, %v, after %d restarts", got, err, restarts)
+			}
 		}
 	})
 }

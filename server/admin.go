@@ -119,7 +119,7 @@ func (s *adminService) Status(ctx context.Context, r *ostrakapb.StatusRequest) (
 		for _, part := range parts[i].GetShards() {
 			if whole := shards[shard.ID(part.GetId())]; whole != nil {
 				whole.Replicas = append(whole.Replicas, part.GetReplicas()...)
-				whole.Alarm = cmp.Or(whole.Alarm, part.GetAlarm()) // the leader's; others have none
+				whole.Alarm = cmp.Or(whole.Alarm, part.GetAlarm()) // of the leader, or one that was
 			}
 		}
 	}

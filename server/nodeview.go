@@ -119,7 +119,7 @@ func (h hostReplicas) statuses() []raftfsm.Status {
 		all = append(all, g.Status())
 	}
 	for group, id := range h.node.LostReplicas() {
-		all = append(all, raftfsm.Status{Shard: group, Replica: id, Role: roleShutdown, Lost: true})
+		all = append(all, raftfsm.Status{Shard: group, Replica: id, Role: roleShutdown, Lost: true, Alarm: host.Alarm(group)})
 	}
 	slices.SortFunc(all, func(a, b raftfsm.Status) int { return cmp.Compare(a.Shard, b.Shard) })
 	return all

@@ -237,7 +237,7 @@ func newVerifyCollector(node nodeView) *verifyCollector {
 		differences: desc("differences_total", "Slots in which replicas differed. Each is a fault of hardware or program."),
 		fenced:      desc("fenced_total", "Replicas that leaders here had stopped, to be replaced, because they differed."),
 		keys:        desc("keys_total", "Keys that were counted in memory here."),
-		alarm:       desc("alarm", "1 for a shard led here whose replicas differed when they were last compared.", "shard"),
+		alarm:       desc("alarm", "1 for a shard whose replicas differed when this node, as its leader, last compared them.", "shard"),
 	}
 }
 
@@ -258,9 +258,14 @@ func (c *verifyCollector) Collect(out chan<- prometheus.Metric) {
 	for d, n := range map[*prometheus.Desc]uint64{c.slots: s.Slots, c.passes: s.Passes, c.differences: s.Differences, c.fenced: s.Fenced, c.keys: s.Keys} {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n))
 	}
-	for _, g := range host.Groups() {
-		if g.IsLeader() {
-			out <- prometheus.MustNewConstMetric(c.alarm, prometheus.GaugeValue, flag(g.Alarm() != ""), strconv.FormatUint(uint64(g.Shard()), 10))
+	m := c.node.Map()
+	if m == nil {
+		return
+	}
+	for _, s := range m.Shards() {
+		g, here := host.Group(s.ID)
+		if raised := host.Alarm(s.ID) != ""; raised || here && g.IsLeader() {
+			out <- prometheus.MustNewConstMetric(c.alarm, prometheus.GaugeValue, flag(raised), strconv.FormatUint(uint64(s.ID), 10))
 		}
 	}
 }

@@ -77,7 +77,7 @@ func rotKey(t *testing.T, s *client.Status, id shard.ID, replica shard.ReplicaID
 func TestFlippedBitIsFoundAndReplaced(t *testing.T) {
 	t.Parallel()
 	notWithRace(t)
-	c := startRotten(t, cluster.Options{HTTP: true, Shards: 3, ServerArgs: []string{"--election-timeout", "500ms", "--snapshot-log-bytes", "200000"}})
+	c := startRotten(t, cluster.Options{HTTP: true, Shards: 3, ServerArgs: []string{"--election-timeout", "500ms"}})
 	l := startLoad(t, c, 11)
 	l.progress(300)
 	endpoints := strings.Join(c.Endpoints(), ",")
@@ -109,6 +109,12 @@ func TestFlippedBitIsFoundAndReplaced(t *testing.T) {
 		d := all[i].Differences[0]
 		if shard.Slot(d.Slot) != shard.SlotOf(key) || len(d.Odd) != 1 || d.Odd[0] != rotten.ID || len(d.Fenced) != 1 || d.NotFenced != "" {
 			t.Errorf("%s: %+v, want slot %d and replica %d", role, d, shard.SlotOf(key), rotten.ID)
+		}
+		await(t, c, func(s *client.Status) bool {
+			return strings.Contains(s.Shards[i].Alarm, fmt.Sprintf("slot %d differs", d.Slot))
+		})
+		if metricSum(t, c, "ostraka_verify_alarm") == 0 {
+			t.Errorf("%s: no metric has the alarm", role)
 		}
 		if i == 0 { // what was found must not be forgotten
 			kill(t, c.Node(rotten.Node))
