@@ -144,3 +144,6 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 
 // BoundsBytes is what a view holds of what it was asked for.
 func (v *RangeView) BoundsBytes() int { return cap(v.next) + cap(v.to) }
+
+// SpareBytes is the memory that a history has mapped and does not show.
+func (h *History) SpareBytes() int { return len(h.spare) * h.chunkBytes }

@@ -147,6 +147,11 @@ func (c *placedChunk) unpin() { c.pins.Add(-1) }
 // historyMemory outlives its History, whose end releases it.
 type historyMemory struct{ mapped [][]byte }
 
+func (m *historyMemory) unmap(chunk []byte) {
+	m.mapped = slices.DeleteFunc(m.mapped, func(b []byte) bool { return &b[0] == &chunk[0] })
+	arena.Unmap(chunk)
+}
+
 func (m *historyMemory) release() {
 	for _, b := range m.mapped {
 		arena.Unmap(b)
@@ -230,6 +235,7 @@ func (h *History) retire(c placedChunk) {
 // take returns a chunk that nobody reads.
 func (h *History) take(bytes int) *historyChunk {
 	if bytes > h.chunkBytes {
+		h.shed(bytes)
 		return &historyChunk{bytes: make([]byte, bytes), single: true}
 	}
 	for i, c := range h.spare {
@@ -241,6 +247,19 @@ func (h *History) take(bytes int) *historyChunk {
 	mapped := arena.Map(bytes)
 	h.mapping.mapped = append(h.mapping.mapped, mapped)
 	return &historyChunk{bytes: mapped}
+}
+
+// shed unmaps the spare chunks that there is no room for beside so many bytes more, unless they are being read.
+func (h *History) shed(bytes int) {
+	over := h.held + bytes + len(h.spare)*h.chunkBytes - h.bytesMax
+	h.spare = slices.DeleteFunc(h.spare, func(c *historyChunk) bool {
+		if over <= h.chunkBytes || c.pins.Load() > 0 {
+			return false
+		}
+		over -= h.chunkBytes
+		h.mapping.unmap(c.bytes)
+		return true
+	})
 }
 
 // Publish shows what was staged.

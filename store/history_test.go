@@ -213,6 +213,29 @@ func TestHistoryTellsEveryChange(t *testing.T) {
 	}
 }
 
+// Large changes lie on the heap. The chunks of the small ones that they push out go, but for one that is being read.
+func TestHistoryOfLargeChangesIsNoLarger(t *testing.T) {
+	const bytesMax = 1 << 20
+	m := newHistoryModel(t, 1, bytesMax)
+	fill := func(valueBytes int) {
+		for range bytesMax / valueBytes {
+			m.s.Apply(0, &store.Op{Kind: store.OpSet, Key: []byte("k"), Value: make([]byte, valueBytes)})
+		}
+		m.h.Publish()
+	}
+	fill(100)
+	oldest, _ := m.h.Seek(m.h.Base())
+	var key string
+	_, err := m.h.Read(oldest, 1, func(_ uint64, c *store.Change) bool {
+		fill(50 << 10)
+		key = string(c.Key)
+		return false
+	})
+	if taken := m.h.Bytes() + m.h.SpareBytes(); err != nil || key != "k" || taken > bytesMax+bytesMax/16 {
+		t.Errorf("%d bytes; read %q, %v", taken, key, err)
+	}
+}
+
 // What is staged is not seen before it is published.
 func TestHistoryIsPublishedWhole(t *testing.T) {
 	m := newHistoryModel(t, 1, 1<<20)
