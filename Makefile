@@ -9,7 +9,7 @@ PROTOC_GEN_GO_GRPC := v1.6.2
 STATICCHECK := v0.8.2
 GOTEST ?= go test
 
-.PHONY: help build run test test-once test-upgrade race race-raftfsm race-e2e lint generate check-generated bench bench-compare bench-failover bench-memory bench-overload torture torture-smoke torture-selftest sim sim-long sim-selftest fuzz check check-compare clean
+.PHONY: help build run test test-invariants test-once test-upgrade race race-raftfsm race-e2e lint generate check-generated bench bench-compare bench-expiry bench-failover bench-memory bench-overload torture torture-smoke torture-selftest sim sim-long sim-selftest fuzz check check-compare clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -22,6 +22,9 @@ run: build ## a cluster of three processes on this machine; Ctrl-C ends it
 
 test: ## every test, real processes included
 	$(GOTEST) -vet=off -timeout 20m ./... # lint vets, and more than go test would
+
+test-invariants: ## the store's model tests with invariants checked at each write, as the race detector has them, but in mapped memory
+	$(GOTEST) -vet=off -tags invariants ./store -run 'Churn$$|RandomOperations|Compact|Invariants'
 
 test-once: ## INCREMENTS (2000000) and more while leaders are killed and paused: each write is done once
 	OSTRAKA_TEST_INCREMENTS=$(or $(INCREMENTS),2000000) go test ./cmd/ostraka/e2e -run '^TestExactlyOnce$$' -v -count 1 -timeout 60m
@@ -93,6 +96,9 @@ MEMORY ?=
 bench-memory: build ## 4 million keys in the store, a node and Redis: memory, restarts, snapshots; ten minutes; MEMORY='-only store' adds flags
 	go run ./bench/memory -binary $(CURDIR)/ostraka $(MEMORY)
 
+bench-expiry: build ## what a million keys that expire in the same second do to the latency of others, two minutes
+	go run ./bench/expiry -binary $(CURDIR)/ostraka
+
 OVERLOAD ?=
 bench-overload: build ## up to ten times what a cluster on this machine can do, five minutes; OVERLOAD='-loads writes' adds flags
 	mkdir -p data
@@ -128,7 +134,7 @@ fuzz: ## every fuzz target for FUZZTIME (20s); what it finds stays in testdata/f
 		for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 			echo "== $$pkg $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$pkg; done; done
 
-check: lint check-generated test torture-smoke race check-compare ## what CI runs
+check: lint check-generated test test-invariants torture-smoke race check-compare ## what CI runs
 
 clean: ## the binary and the tools
 	rm -rf ostraka .bin

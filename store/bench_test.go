@@ -157,10 +157,24 @@ func BenchmarkScan(b *testing.B) {
 	})
 }
 
+// BenchmarkScanPrefix reads all keys that begin with some byte.
+func BenchmarkScanPrefix(b *testing.B) {
+	forSizes(b, func(b *testing.B, keys int) {
+		s := filled(b, keys)
+		from, to, passed := []byte{0}, []byte{0}, 0
+		for i := 0; b.Loop(); i++ {
+			from[0], to[0] = byte(i%255), byte(i%255+1)
+			s.Scan(from, to, 0, 0, func(_, _ []byte, _ store.Meta) bool { passed++; return true })
+		}
+		b.ReportMetric(float64(passed)/b.Elapsed().Seconds()/1e6, "Mkeys/s")
+	})
+}
+
 // BenchmarkScanAll reads everything: one operation is one key.
 func BenchmarkScanAll(b *testing.B) {
 	forSizes(b, func(b *testing.B, keys int) {
 		s := filled(b, keys)
+		b.ResetTimer()
 		for left := b.N; left > 0; {
 			s.Scan(nil, nil, 0, 0, func(_, _ []byte, _ store.Meta) bool {
 				left--
@@ -197,8 +211,8 @@ func BenchmarkFreeze(b *testing.B) {
 	})
 }
 
-// BenchmarkOverwriteFrozen is BenchmarkOverwrite with a view open that nobody reads: the first write to each slot pays
-// for handing it over.
+// BenchmarkOverwriteFrozen is BenchmarkOverwrite with a view open that nobody reads: the first write to each key pays
+// for a copy.
 func BenchmarkOverwriteFrozen(b *testing.B) {
 	forSizes(b, func(b *testing.B, keys int) {
 		s := filled(b, keys)
@@ -251,7 +265,6 @@ func BenchmarkSnapshot(b *testing.B) {
 	})
 }
 
-// BenchmarkRestore builds a store from a view: one operation is one store.
 // BenchmarkAudit counts all slots again. An op is a key.
 func BenchmarkAudit(b *testing.B) {
 	for _, keys := range benchSizes {
@@ -275,6 +288,7 @@ func BenchmarkAudit(b *testing.B) {
 	}
 }
 
+// BenchmarkRestore builds a store from a view: one operation is one store.
 func BenchmarkRestore(b *testing.B) {
 	forSizes(b, func(b *testing.B, keys int) {
 		s := filled(b, keys)
@@ -310,7 +324,7 @@ func BenchmarkReap(b *testing.B) {
 // BenchmarkMemory reports what a key takes over its own 16 + 128 bytes: on the heap and beside it, as reserved. What of it is
 // resident, bench/memory tells.
 func BenchmarkMemory(b *testing.B) {
-	const keys = 1_000_000
+	const keys = 4_000_000
 	var overhead float64
 	for b.Loop() {
 		before := heapBytes()
@@ -320,6 +334,16 @@ func BenchmarkMemory(b *testing.B) {
 		runtime.KeepAlive(s)
 	}
 	b.ReportMetric(overhead, "overhead-B/key")
+}
+
+// BenchmarkCollection is one whole cycle of the garbage collector beside a store.
+func BenchmarkCollection(b *testing.B) {
+	forSizes(b, func(b *testing.B, keys int) {
+		filled(b, keys)
+		for b.Loop() {
+			runtime.GC()
+		}
+	})
 }
 
 func heapBytes() int64 {

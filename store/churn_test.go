@@ -218,7 +218,8 @@ func TestChurn(t *testing.T) {
 	}
 	for _, shape := range []struct{ keys, slots int }{{300, 3}, {8_000, 2}, {8_000, 500}} {
 		t.Run(fmt.Sprintf("keys=%d,slots=%d", shape.keys, shape.slots), func(t *testing.T) {
-			c := newChurn(t, uint64(shape.keys+shape.slots), store.New(store.MaxLimits()), shape.keys, shape.slots)
+			const first = 1<<12 - 4 // references pass 2^24 with the fifth page
+			c := newChurn(t, uint64(shape.keys+shape.slots), store.NewTiny(store.MaxLimits(), first, 0), shape.keys, shape.slots)
 			for round := range rounds {
 				for range ops {
 					c.apply([]int{1, 2, 7, 3}[round%4])

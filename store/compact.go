@@ -63,6 +63,9 @@ func (s *Store) moveItemLocked() bool {
 	next := held
 	next.ref = to
 	s.repointLocked(t, hash, &held, &next)
+	if arena.Invariants {
+		s.checkPutLocked(t, hash, &next, held.checksum())
+	}
 	s.items.cells.Free(ref)
 	return true
 }

@@ -167,8 +167,8 @@ func TestFirstToExpireBehindLeases(t *testing.T) {
 	s := store.New(store.DefaultLimits())
 	s.Own(allSlots()...)
 	for slot := range uint16(500) {
-		s.Apply(slot, &store.Op{Kind: store.OpSet, Key: []byte("lease"), TTL: 10})
-		s.Apply(slot, &store.Op{Kind: store.OpAttach, Key: []byte("lock"), Lease: []byte("lease")})
+		s.Apply(slot, &store.Op{Kind: store.OpSet, Key: fmt.Append(nil, "lease", slot), TTL: 10})
+		s.Apply(slot, &store.Op{Kind: store.OpAttach, Key: fmt.Append(nil, "lock", slot), Lease: fmt.Append(nil, "lease", slot)})
 		key := fmt.Append(nil, "cached", slot)
 		s.Apply(slot+slot%2*1000, &store.Op{Kind: store.OpSet, Key: key, TTL: 1000}) // beside a lease, or in a slot of its own
 	}
@@ -191,8 +191,8 @@ func TestFirstToExpireIsGoneOnWith(t *testing.T) {
 	s := store.New(store.DefaultLimits())
 	s.Own(allSlots()...)
 	for slot := range uint16(5000) {
-		s.Apply(slot, &store.Op{Kind: store.OpSet, Key: []byte("lease"), TTL: 10})
-		s.Apply(slot, &store.Op{Kind: store.OpAttach, Key: []byte("lock"), Lease: []byte("lease")})
+		s.Apply(slot, &store.Op{Kind: store.OpSet, Key: fmt.Append(nil, "lease", slot), TTL: 10})
+		s.Apply(slot, &store.Op{Kind: store.OpAttach, Key: fmt.Append(nil, "lock", slot), Lease: fmt.Append(nil, "lease", slot)})
 	}
 	for range 2 {
 		s.Apply(6000, &store.Op{Kind: store.OpSet, Key: []byte("cached"), TTL: 1000})

@@ -22,7 +22,7 @@ const (
 
 // Get appends the value of a key to dst and returns it. ok is false where the key is missing, expired or
 // its slot not owned; then dst comes back as it was. A caller that must not mistake a slot that moved
-// away for a missing key asks Owns after a miss, not before. Nothing is allocated where dst has room.
+// away for a missing key asks Owns after a miss, not before. Nothing is allocated where dst has room, but a lease's name.
 func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool) {
 	hash := s.index.Hash(key)
 	s.mu.RLock()

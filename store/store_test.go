@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"runtime"
 	"slices"
 	"testing"
 
@@ -80,6 +81,40 @@ func TestGetAppendsAndDoesNotAllocate(t *testing.T) {
 	}
 	if n := testing.AllocsPerRun(100, func() { s.Get(testSlot, key, dst) }); n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestOverwritesAndScansDoNotAllocate(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector has a sync.Pool drop things")
+	}
+	const keys = 10_000
+	s := fill(keys, 0)
+	op, i := store.Op{Kind: store.OpSet, Key: make([]byte, 16), Value: make([]byte, benchValueBytes)}, 0
+	if n := testing.AllocsPerRun(keys-1, func() { s.Apply(benchKey(op.Key, i), &op); i++ }); n != 0 {
+		t.Errorf("%v allocations for an overwrite", n)
+	}
+	from, to, passed := []byte{0x10}, []byte{0x20}, 0
+	pass := func(_, _ []byte, _ store.Meta) bool { passed++; return true }
+	if n := testing.AllocsPerRun(99, func() { s.Scan(from, to, 0, 0, pass) }); n != 0 || passed < 100*store.ScanSliceKeys {
+		t.Errorf("%v allocations for a scan of %d keys", n, passed/100)
+	}
+}
+
+// What grows on the heap is the arenas' note of each page: a thousandth or two of the data.
+func TestKeysAreNotOnTheHeap(t *testing.T) {
+	if raceEnabled {
+		t.Skip("for the race detector they are")
+	}
+	heapOf := func(keys int) int64 {
+		heapBytes() // what earlier tests have left takes two collections
+		before, s := heapBytes(), fill(keys, 1000)
+		defer runtime.KeepAlive(s)
+		return heapBytes() - before
+	}
+	const few, more = 50_000, 200_000
+	if grown := heapOf(few+more) - heapOf(few); grown > 2*more {
+		t.Errorf("%d bytes for %d keys more", grown, more)
 	}
 }
 

@@ -90,7 +90,7 @@ func TestViewErrors(t *testing.T) {
 	if err := v.Slot(1, nothing); !errors.Is(err, store.ErrSlotNotInView) {
 		t.Errorf("a slot read, then written: %v", err)
 	}
-	set(t, s, testSlot, "a", "v", 0)
+	set(t, s, testSlot, "c", "v", 0)
 	if items := readSlot(t, v, testSlot); items != nil {
 		t.Errorf("a slot that was empty: %q", items)
 	}
@@ -102,7 +102,7 @@ func TestViewErrors(t *testing.T) {
 	if err := v.Slot(testSlot, nothing); !errors.Is(err, store.ErrViewClosed) {
 		t.Errorf("closed: %v", err)
 	}
-	set(t, s, testSlot, "a", "v", 0) // a closed view takes no copies
+	set(t, s, testSlot, "d", "v", 0) // a closed view takes no copies
 }
 
 // A large slot takes long to read. What is written over and over meanwhile is kept as it was at the view's moment, and no more of it.

@@ -36,6 +36,9 @@ func (s *Store) replaceLocked(t *table, hash uint64, held, next *record, item []
 	s.noteWriteLocked(t, next.slot, hash, next.key)
 	s.largest.offer(next.slot, next.key, int64(len(next.key)+len(next.value)))
 	s.putLocked(t, hash, held, next, item)
+	if arena.Invariants {
+		s.checkPutLocked(t, hash, next, checksum)
+	}
 }
 
 // compose returns the bytes of an item, in scratch, and makes next.value its whole value: in scratch, too, or where it is large a
@@ -138,6 +141,9 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	s.byKey.Remove(r.key)
 	s.removeDeadlineLocked(t, r)
 	s.supersedeLocked(r)
+	if arena.Invariants {
+		s.checkCountsLocked(t)
+	}
 }
 
 // forgetLocked is removeLocked but for the table, which goes as a whole.

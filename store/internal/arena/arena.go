@@ -170,7 +170,9 @@ func (a *Arena) Free(ref Ref) {
 	if !s.inUse || int(cell) >= c.perPage || s.bitmap[word]&mask == 0 {
 		panic(fmt.Sprintf("arena: cell %#x freed and not in use", uint32(ref)))
 	}
-	poison(a.Bytes(ref))
+	if Invariants {
+		poison(a.Bytes(ref))
+	}
 	s.bitmap[word] &^= mask
 	s.used--
 	s.hint = min(s.hint, word)
@@ -185,6 +187,13 @@ func (a *Arena) Free(ref Ref) {
 	if !c.queued && c.fragmented() {
 		c.queued = true
 		a.fragmented = append(a.fragmented, s.class)
+	}
+}
+
+// poison overwrites a freed cell, so that whoever still reads it is found out: by what it reads, or by the race detector.
+func poison(cell []byte) {
+	for i := range cell {
+		cell[i] = 0xdb
 	}
 }
 
