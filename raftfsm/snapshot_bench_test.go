@@ -10,9 +10,9 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// BenchmarkSnapshot writes and restores a shard of a million keys, from and to memory. An op is all of it.
+// BenchmarkSnapshot writes and restores a shard of 4 million keys, from and to memory. An op is all of it.
 func BenchmarkSnapshot(b *testing.B) {
-	const keys = 1_000_000
+	const keys = 4_000_000
 	m := newShardMachine(1, &manualClock{wall: 5})
 	s := m.store.Load()
 	for slot := range uint16(store.SlotCount) {

@@ -195,7 +195,9 @@ func TestSnapshotPaceFollowsTheLog(t *testing.T) {
 		} {
 			time.Sleep(time.Second)
 			logged += c.grown
-			if p.adjust(logged, c.short, haste(c.state)*float64(c.grown)); float64(p.limiter.Limit()) != c.want {
+			p.adjust(logged, c.short, haste(c.state)*float64(c.grown))
+			p.adjust(logged, c.short, 0) // of a small shard beside it
+			if float64(p.limiter.Limit()) != c.want {
 				t.Errorf("%+v: %.0f bytes a second", c, p.limiter.Limit())
 			}
 		}

@@ -25,6 +25,9 @@ type snapshotPace struct {
 
 	mu     sync.Mutex
 	logged growth // of the node's log
+	// needed is the most that any snapshot has called for within paceWindow, and when: several may be written at once.
+	needed   float64
+	neededAt time.Time
 }
 
 const (
@@ -52,7 +55,10 @@ func (p *snapshotPace) adjust(logged uint64, short bool, needed float64) {
 	if grown := p.logged.perSecond(logged); grown > 0 && !short {
 		pace = min(max(paceLeast, 2*grown), pace)
 	}
-	p.limiter.SetLimit(rate.Limit(min(max(pace, needed), p.most)))
+	if needed >= p.needed || time.Since(p.neededAt) > paceWindow {
+		p.needed, p.neededAt = needed, time.Now()
+	}
+	p.limiter.SetLimit(rate.Limit(min(max(pace, p.needed), p.most)))
 }
 
 // haste is how many times as fast as its own log grows a state of so many bytes is to be written: 5 for a large one.
