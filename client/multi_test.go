@@ -242,6 +242,26 @@ func TestCancelledMultiGetForgetsNoLeader(t *testing.T) {
 	})
 }
 
+// What was not on its way when the caller gave up is not done, and known not to be.
+func TestCancelledMultiSetSendsNoMore(t *testing.T) {
+	f := newFakeCluster(t, 1, 1)
+	c := f.client()
+	mustSet(t, c, "k", "v")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	f.node("n1").play(func(context.Context, any) (any, error) {
+		cancel()
+		return nil, nil
+	})
+	const window = messagesAtOnce * messageOpsMax
+	_, items := numbered(8 * window)
+	for i, err := range c.MultiSet(ctx, items)[window:] {
+		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrOutcomeUnknown) {
+			t.Fatalf("item %d: %v", window+i, err)
+		}
+	}
+}
+
 func TestMultiOperationsOfNothing(t *testing.T) {
 	c := newFakeCluster(t, 1, 1).client()
 	if got := c.MultiGet(t.Context(), nil); len(got) != 0 {

@@ -137,8 +137,7 @@ func (m *multi) rounds(ctx context.Context) {
 			continue
 		}
 		rt := m.c.routes.Load()
-		messages := m.pack(rt, pending)
-		m.sendAll(ctx, rt, messages)
+		messages := m.sendAll(ctx, rt, m.pack(rt, pending))
 		if m.settle(ctx, rt, messages) && !m.pause(ctx, pending) {
 			m.giveUp(ctx, pending)
 		}
@@ -270,9 +269,14 @@ func (s *multiShard) node(sr *shardRoute, stale bool) *node {
 	return *chosen
 }
 
-// sendAll sends the messages, a few at once, and returns when all have been answered or have failed.
-func (m *multi) sendAll(ctx context.Context, rt *routes, messages []*message) {
+// sendAll sends the messages, a few at once, and returns when all have been answered or have failed. Where the caller gives up
+// meanwhile, the rest are not among those tried, and their parts stay pending.
+func (m *multi) sendAll(ctx context.Context, rt *routes, messages []*message) (tried []*message) {
 	for window := range slices.Chunk(messages, messagesAtOnce) {
+		if ctx.Err() != nil {
+			break
+		}
+		tried = messages[:len(tried)+len(window)]
 		var alone []*message
 		for _, msg := range window {
 			if !m.push(ctx, rt, msg) {
@@ -288,6 +292,7 @@ func (m *multi) sendAll(ctx context.Context, rt *routes, messages []*message) {
 		}
 		m.sendAlone(ctx, rt, alone)
 	}
+	return tried
 }
 
 // push gives a message's parts to the node's stream, without waiting; false: they are large, or the node has none.
