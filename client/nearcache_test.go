@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -310,6 +311,12 @@ func TestNearCacheOfLeasedKeys(t *testing.T) {
 		s.proven = now.Add(after)
 		if v, ok := s.get(c, []byte("k"), nil, now.Add(after)); ok != want || v.TTL != 0 {
 			t.Errorf("after %s it is shown: %v, with a TTL of %s", after, ok, v.TTL)
+		}
+	}
+	s.take(&ostrakapb.Change{Key: []byte("its lease")}, position{2, math.MaxUint32})
+	for version, want := range map[uint64]bool{1: true, 2: false} {
+		if _, _, ok := s.find([]byte("k"), seen{version: version}, NearCacheAge, now); ok != want {
+			t.Errorf("to who has seen version %d it is shown: %v", version, ok)
 		}
 	}
 }

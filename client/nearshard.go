@@ -63,6 +63,8 @@ type nearEntry struct {
 	// Of a key with a TTL or a lease: until is when it is over, if it has an end, and asOf the moment of which the answer is. What makes it vanish may be
 	// another key, its lease, and no change tells when that is given an end, or a nearer one.
 	until, asOf time.Time
+	// shown is how far the shard had come by that answer.
+	shown uint64
 	// used is the last round in which the entry was read; see nearUse.
 	used uint64
 }
@@ -117,8 +119,8 @@ func (s *nearShard) find(key []byte, seen seen, within time.Duration, now time.T
 	}
 	if !e.asOf.IsZero() {
 		asOf = e.asOf
-		// An answer with an index may be one that showed that the key had expired.
-		if !e.until.IsZero() && !e.until.After(now) || seen.index > 0 {
+		// An answer with an index may be one that showed that the key had expired. So may any write since, or it may have changed the lease.
+		if !e.until.IsZero() && !e.until.After(now) || seen.index > 0 || seen.version > e.shown {
 			return nearEntry{}, 0, false
 		}
 	}
@@ -163,7 +165,7 @@ func (s *nearShard) put(key []byte, v *Value, began time.Time) {
 	if v.State.shard != s.part.shard || size > s.bytesMax {
 		return
 	}
-	e := &nearEntry{version: v.Version}
+	e := &nearEntry{version: v.Version, shown: v.State.version}
 	if v.TTL > 0 || v.leased {
 		if v.Age == 0 {
 			return
