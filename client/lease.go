@@ -52,10 +52,11 @@ type Lease struct {
 // Grant writes a key that does not exist with a life of ttl, at least [LeaseTTLMin], and keeps it alive until [Lease.Revoke] or [Client.Close].
 // Keys that are written with [WithLease] live as long as it does. If this process dies, all of them expire within ttl; after Close, too.
 //
-// The key is an ordinary one, of at most 1 KiB, with a value of the client's: another client sees it, and may delete it, which ends the lease.
+// The key is an ordinary one, of at most 1 KiB, with a value of the client's: another client sees it, and may delete it, which ends the lease. So
+// may a cluster that evicts, as long as nothing is attached to it. Done tells of that with the next renewal only: to be alone at something, take a [Lock].
 //
 // Errors: a *ConditionError (ErrConditionNotMet) where the key exists, ErrUnavailable, ErrOutcomeUnknown, after which the key may be there until
-// it expires, ErrLimit, ErrInvalid, ErrUnsupported.
+// it expires, as after ErrLeaseLost, where the answer took about as long as ttl; ErrLimit, ErrInvalid, ErrUnsupported.
 func (c *Client) Grant(ctx context.Context, key []byte, ttl time.Duration) (*Lease, error) {
 	return c.grant(ctx, key, ttl, nil)
 }
@@ -74,8 +75,13 @@ func (c *Client) grant(ctx context.Context, key []byte, ttl time.Duration, check
 		return nil, fmt.Errorf("lease: %w", err)
 	}
 	l.version = r.Version
-	if again := time.Now(); again.Sub(renewed) > ttl/2 && l.renew(ctx) == nil { // the cluster was away, and nobody knows how much is left
-		renewed = again
+	if again := time.Now(); again.Sub(renewed) > ttl/2 { // the cluster was away, and nobody knows how much is left
+		if err = l.renew(ctx); err == nil {
+			renewed = again
+		}
+		if errors.Is(err, ErrLeaseLost) || !time.Now().Before(l.sureUntil(renewed)) {
+			return nil, fmt.Errorf("lease: %w: before it was known to be granted", ErrLeaseLost)
+		}
 	}
 	l.ctx, l.end = context.WithCancelCause(urgent(c.ctx)) // without renewals an overload would cost its holders the lease
 	if !c.leases.begin(func() { l.keep(renewed) }) {
@@ -110,7 +116,7 @@ func (l *Lease) Err() error {
 func (l *Lease) keep(renewed time.Time) {
 	defer close(l.ended)
 	for sleep(l.ctx, time.Until(renewed.Add(l.ttl/3))) {
-		ctx, cancel := context.WithDeadline(l.ctx, renewed.Add(l.ttl-l.ttl/10))
+		ctx, cancel := context.WithDeadline(l.ctx, l.sureUntil(renewed))
 		began := time.Now()
 		err := l.renew(ctx)
 		switch {
@@ -126,6 +132,9 @@ func (l *Lease) keep(renewed time.Time) {
 		cancel()
 	}
 }
+
+// sureUntil is when the lease counts as lost, if its latest renewal was sent then.
+func (l *Lease) sureUntil(renewed time.Time) time.Time { return renewed.Add(l.ttl - l.ttl/10) }
 
 // ask ends the lease if its check says so.
 func (l *Lease) ask() {

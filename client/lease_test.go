@@ -257,3 +257,25 @@ func TestBesideSharesTheSlot(t *testing.T) {
 		}
 	}
 }
+
+// The key is written, and has expired by the time that the answer comes. Grant says so, and Lock begins anew.
+func TestALeaseThatIsLostIsNotGranted(t *testing.T) {
+	leaseTest(t, func(t *testing.T, f *fakeCluster, n *fakeNode, l *Lease) {
+		var late atomic.Bool
+		n.play(func(_ context.Context, req any) (any, error) {
+			if r, ok := req.(*ostrakapb.SetRequest); ok && r.Condition.GetIfAbsent() && late.Swap(false) {
+				time.Sleep(LeaseTTLMin)
+				return &ostrakapb.SetResponse{Done: true, Version: 99}, nil
+			}
+			return nil, nil
+		})
+		late.Store(true)
+		if _, err := l.c.Grant(t.Context(), []byte("late"), LeaseTTLMin); !errors.Is(err, ErrLeaseLost) {
+			t.Errorf("Grant: %v", err)
+		}
+		late.Store(true)
+		if lock, err := l.c.Lock(t.Context(), []byte("lock"), LeaseTTLMin); err != nil || lock.Err() != nil {
+			t.Errorf("Lock: %v", err)
+		}
+	})
+}

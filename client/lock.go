@@ -68,13 +68,12 @@ func (c *Client) Lock(ctx context.Context, name []byte, ttl time.Duration) (*Loc
 		}
 		queue, _ := queueOf(name)
 		l.place = append(queue, own...)
-		if l.lease, err = c.grant(ctx, key, ttl, l.check); err != nil {
-			return nil, fmt.Errorf("lock: %w", err)
+		if l.lease, err = c.grant(ctx, key, ttl, l.check); err == nil {
+			if err = l.acquire(ctx); err == nil {
+				return l, nil
+			}
+			l.abandon()
 		}
-		if err = l.acquire(ctx); err == nil {
-			return l, nil
-		}
-		l.abandon()
 		if !errors.Is(err, ErrLeaseLost) { // the cluster was away for longer than ttl: begin anew
 			return nil, fmt.Errorf("lock: %w", err)
 		}
