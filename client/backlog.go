@@ -70,7 +70,7 @@ func (b *backlog) measure(now int64) {
 
 // enter counts a call as under way, until leave, and returns its error if it is not to be sent. A shard without a leader is not overloaded, however many wait for it.
 func (c *Client) enter(sr *shardRoute, t *throttle, now time.Time, given time.Duration) error {
-	full := t.backlog.full(now, given)
+	full := given > 0 && t.backlog.full(now, given) // who has no time left is to hear that
 	t.backlog.calls.Add(1)
 	if c.underWay.Add(1) <= backlogFree || !full || sr.leader.Load() == nil {
 		return nil

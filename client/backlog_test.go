@@ -121,3 +121,22 @@ func TestRefusalsCountAtOnceWhereCallsAreHeldBack(t *testing.T) {
 		}
 	})
 }
+
+// Reads pile up before a leader. That is not the answer to a stale read, nor to one whose time is up already.
+func TestWhomABacklogDoesNotConcern(t *testing.T) {
+	var client Client
+	sr := shardRoute{throttles: new(throttles)}
+	sr.leader.Store(new(node))
+	now := time.Now()
+	enter := func(k kind, given time.Duration) error {
+		now = now.Add(time.Millisecond)
+		return client.enter(&sr, sr.throttles.of(&k, given), now, given)
+	}
+	const given = 50 * time.Millisecond
+	for range backlogFree {
+		enter(kind{}, given)
+	}
+	if usual, stale, late := enter(kind{}, given), enter(kind{stale: true}, given), enter(kind{}, -1); usual == nil || stale != nil || late != nil {
+		t.Errorf("one more: %v; a stale read: %v; a late one: %v", usual, stale, late)
+	}
+}

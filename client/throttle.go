@@ -147,15 +147,18 @@ func (e *heldError) Unwrap() error { return e.err }
 
 // throttles are a shard's. It refuses reads and writes apart, and of each what has waited for too large a part of its caller's time. So calls
 // that are in a hurry may be refused while it gladly takes those that have time, and must not hold them back: each is held
-// back by what became of others that were given about as much.
-type throttles struct{ writes, reads [4]throttle }
+// back by what became of others that were given about as much. Stale reads have backlogs of their own: they don't wait for the leader.
+type throttles struct{ writes, reads, stale [4]throttle }
 
 // of returns the throttle of calls that are given so much time: less than 100 ms, 800 ms, 6.4 s, or more. The step is that of a shard's patience:
 // where a call is refused, one with eight times its time need not be.
 func (t *throttles) of(k *kind, given time.Duration) *throttle {
 	all := &t.reads
-	if k.write {
+	switch {
+	case k.write:
 		all = &t.writes
+	case k.stale:
+		all = &t.stale
 	}
 	class := 0
 	for ; given >= 100*time.Millisecond && class < len(all)-1; class++ {
