@@ -2,13 +2,16 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ostraka-db/ostraka/store"
@@ -40,6 +43,8 @@ type snapshotFigure struct {
 	Extra        float64 `json:"extra"` // memory, by keys and values, at most
 	BeforeP999Us float64 `json:"write_p999_us_before"`
 	DuringP999Us float64 `json:"write_p999_us_during"`
+	// FloorP999Us is while a file as large is written that has nothing to do with the store.
+	FloorP999Us float64 `json:"write_p999_us_floor"`
 }
 
 type loadFigure struct {
@@ -101,13 +106,6 @@ func fillAndMeasure(o options) (f storeFigure, err error) {
 	if err := f.operations(s, o); err != nil {
 		return f, err
 	}
-	scanned := 0
-	start := time.Now()
-	s.Scan(nil, nil, 0, 0, func(_, _ []byte, _ store.Meta) bool {
-		scanned++
-		return true
-	})
-	f.ScanMillion = float64(scanned) / time.Since(start).Seconds() / 1e6
 	f.collect()
 	f.Snapshots = make([]snapshotFigure, o.rounds)
 	for i := range f.Snapshots {
@@ -118,7 +116,7 @@ func fillAndMeasure(o options) (f storeFigure, err error) {
 	return f, nil
 }
 
-// operations times gets and overwrites of random keys, in turns: a shared machine's memory is not as fast in one second as in the next.
+// operations times scans, and gets and overwrites of random keys, in turns: a shared machine's memory is not as fast in one second as in the next.
 func (f *storeFigure) operations(s *store.Store, o options) error {
 	const turns, groups = 15, 10_000
 	bare, unmap, err := newBareArrays(o.keys, o.valueBytes)
@@ -150,7 +148,10 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 	var keys [store.WarmMax][keyBytes]byte
 	var places [store.WarmMax]store.Place
 	took := make([][]float64, len(kinds))
-	for range turns {
+	var scans []float64
+	for turn := range byte(turns) {
+		scans = append(scans, scanPrefixes(s, turn<<4, (turn+1)<<4))
+		f.ScanMillion = median(scans)
 		for i, kind := range kinds {
 			took[i] = append(took[i], timed(groups, func(int) {
 				for j := range places {
@@ -165,6 +166,18 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 		}
 	}
 	return unmap()
+}
+
+// scanPrefixes scans the keys that begin with each byte in [from, to), and returns millions of them a second.
+func scanPrefixes(s *store.Store, from, to byte) float64 {
+	scanned, start := 0, time.Now()
+	for first := from; first < to; first++ {
+		s.Scan([]byte{first}, []byte{first + 1}, 0, 0, func(_, _ []byte, _ store.Meta) bool {
+			scanned++
+			return true
+		})
+	}
+	return float64(scanned) / time.Since(start).Seconds() / 1e6
 }
 
 // collect measures garbage collections.
@@ -202,45 +215,49 @@ func (f *snapshotFigure) measure(s *store.Store, o options) error {
 		s.Apply(slot, &op)
 		return time.Since(start)
 	}
-	before := make([]time.Duration, 0, 1<<20)
-	for end := time.Now().Add(window); time.Now().Before(end); {
-		before = append(before, write())
-	}
-	f.BeforeP999Us = percentile999(before)
-
 	reserved := s.MemoryStats().Reserved
+	most := reserved
+	// beside writes for as long as a job takes, which is done on another goroutine.
+	beside := func(job func()) (latencies []time.Duration, took time.Duration) {
+		latencies = make([]time.Duration, 0, 1<<20)
+		var done atomic.Bool
+		start := time.Now()
+		go func() {
+			job()
+			done.Store(true)
+		}()
+		for !done.Load() {
+			if latencies = append(latencies, write()); len(latencies)%1024 == 0 {
+				most = max(most, s.MemoryStats().Reserved)
+			}
+		}
+		return latencies, time.Since(start)
+	}
+	before, _ := beside(func() { time.Sleep(window) })
+	var err error
+	floor, _ := beside(func() { err = writeNoise(o.snapshotPath(), s.Stats().Bytes) })
+	if err := errors.Join(err, os.Remove(o.snapshotPath())); err != nil {
+		return err
+	}
 	start := time.Now()
 	v := s.Freeze()
+	defer v.Close()
 	f.FreezeUs = float64(time.Since(start).Nanoseconds()) / 1e3
-	type done struct {
-		bytes int64
-		err   error
-		took  time.Duration
+	var bytes int64
+	during, took := beside(func() { bytes, err = writeSnapshot(v, o.snapshotPath()) })
+	f.MBs, f.Writes = float64(bytes)/1e6/took.Seconds(), float64(len(during))/took.Seconds()
+	f.BeforeP999Us, f.FloorP999Us, f.DuringP999Us = percentile999(before), percentile999(floor), percentile999(during)
+	f.Extra = float64(most-reserved) / float64(s.Stats().Bytes)
+	return err
+}
+
+func writeNoise(path string, bytes int64) error {
+	file, err := os.Create(path)
+	if err != nil {
+		return err
 	}
-	finished := make(chan done, 1)
-	go func() { // ends with the snapshot, waited for below
-		start := time.Now()
-		n, err := writeSnapshot(v, o.snapshotPath())
-		finished <- done{n, err, time.Since(start)}
-	}()
-	during := make([]time.Duration, 0, 1<<20)
-	most := reserved
-	for {
-		select {
-		case d := <-finished:
-			v.Close()
-			f.MBs = float64(d.bytes) / 1e6 / d.took.Seconds()
-			f.Writes = float64(len(during)) / d.took.Seconds()
-			f.DuringP999Us = percentile999(during)
-			f.Extra = float64(most-reserved) / float64(s.Stats().Bytes)
-			return d.err
-		default:
-		}
-		during = append(during, write())
-		if len(during)%1024 == 0 {
-			most = max(most, s.MemoryStats().Reserved)
-		}
-	}
+	_, err = io.CopyN(file, rand.NewChaCha8([32]byte{}), bytes)
+	return errors.Join(err, file.Close())
 }
 
 func percentile999(latencies []time.Duration) float64 {
@@ -327,11 +344,12 @@ func loadAndMeasure(o options) (f loadFigure, err error) {
 }
 
 // churnAndMeasure fills a store and then writes five times as many operations: values of half to one and a half the size, a tenth deletes,
-// a tenth with a TTL that ends within the run, and reaping all the while.
-func churnAndMeasure(o options) (f churnFigure, err error) {
+// a tenth with a TTL that ends within the run, and reaping all the while. With such a mix each hole is soon filled by another item. If sizes drift, they
+// begin twice as long and come down to that in the first half: all pages of the larger ones have to be emptied and given back.
+func churnAndMeasure(o options, drift bool) (f churnFigure, err error) {
 	s := newStore()
 	random := rand.New(rand.NewPCG(5, 6))
-	key, value := make([]byte, keyBytes), make([]byte, 2*o.valueBytes)
+	key, value := make([]byte, keyBytes), make([]byte, 3*o.valueBytes)
 	fillValue(value, 1)
 	f.Ops = 6 * o.keys
 	for i := range f.Ops {
@@ -339,7 +357,11 @@ func churnAndMeasure(o options) (f churnFigure, err error) {
 		if i >= o.keys {
 			n = random.IntN(o.keys)
 		}
-		op := store.Op{Kind: store.OpSet, Key: key, Value: value[:o.valueBytes/2+random.IntN(o.valueBytes+1)]}
+		length := o.valueBytes/2 + random.IntN(o.valueBytes+1)
+		if drift {
+			length += length * max(f.Ops-2*i, 0) / f.Ops
+		}
+		op := store.Op{Kind: store.OpSet, Key: key, Value: value[:length]}
 		switch random.IntN(10) {
 		case 0:
 			if i >= o.keys {

@@ -72,8 +72,8 @@ func run(o options) error {
 		return printJSON(fillAndMeasure(o))
 	case "load":
 		return printJSON(loadAndMeasure(o))
-	case "churn":
-		return printJSON(churnAndMeasure(o))
+	case "churn", "drift":
+		return printJSON(churnAndMeasure(o, o.child == "drift"))
 	}
 	return fmt.Errorf("no child %q", o.child)
 }
@@ -114,7 +114,7 @@ func (r *report) measureStore(o options) error {
 	for _, child := range []struct {
 		name   string
 		figure any
-	}{{"fill", &r.Store}, {"load", &r.Load}, {"churn", &r.Churn}} {
+	}{{"fill", &r.Store}, {"load", &r.Load}, {"churn", &r.Churn}, {"drift", &r.Drift}} {
 		log.Printf("the store: %s", child.name)
 		if err := o.runChild(child.name, child.figure); err != nil {
 			return fmt.Errorf("%s: %w", child.name, err)

@@ -15,6 +15,7 @@ type report struct {
 	Store      *storeFigure  `json:"store,omitempty"`
 	Load       *loadFigure   `json:"store_load,omitempty"`
 	Churn      *churnFigure  `json:"store_churn,omitempty"`
+	Drift      *churnFigure  `json:"store_drift,omitempty"`
 	Node       *nodeFigure   `json:"node,omitempty"`
 	Redis      *serverFigure `json:"redis,omitempty"`
 }
@@ -37,18 +38,20 @@ func (r *report) printStore() {
 	table("the store alone")
 	row("resident bytes a key; over key and value", "%.0f; %.0f", s.RSSBytesPerKey, s.RSSBytesPerKey-float64(r.KeyBytes+r.ValueBytes))
 	row("resident by live data after churn", "%.3f of %.0f MB", r.Churn.RSSRatio, r.Churn.LiveMB)
+	row("the same where sizes drift", "%.3f of %.0f MB", r.Drift.RSSRatio, r.Drift.LiveMB)
 	row("random get, overwrite, insert, one at a time, ns", "%.0f, %.0f, %.0f", s.GetNs, s.OverwriteNs, s.InsertNs)
 	row("get from two bare arrays, alone, overlapping, ns", "%.0f, %.0f", s.GetAloneFloorNs, s.GetFloorNs)
 	row("random get, overwrite, 32 at a time, ns each", "%.0f, %.0f", s.GetManyNs, s.OverwriteManyNs)
-	row("scan, million keys/s", "%.1f", s.ScanMillion)
+	row("prefix scan, million keys/s", "%.1f", s.ScanMillion)
 	row("collection: CPU ms, longest stop ms, heap MB", "%.1f, %.2f, %.0f", s.GCCPUMs, s.GCPauseMs, s.HeapMB)
 	of := medians(s.Snapshots)
 	row("snapshot: taking it, µs", "%.0f", of(func(f snapshotFigure) float64 { return f.FreezeUs }))
-	row("out and in, MB/s", "%.0f, %.0f", of(func(f snapshotFigure) float64 { return f.MBs }), r.Load.MBs)
+	row("out and in, in a plain format, MB/s", "%.0f, %.0f", of(func(f snapshotFigure) float64 { return f.MBs }), r.Load.MBs)
 	row("during it: writes/s, memory more", "%.0f, %.1f %%", of(func(f snapshotFigure) float64 { return f.Writes }),
 		of(func(f snapshotFigure) float64 { return 100 * f.Extra }))
 	row("p99.9 of a write before and during it, µs", "%.1f, %.1f", of(func(f snapshotFigure) float64 { return f.BeforeP999Us }),
 		of(func(f snapshotFigure) float64 { return f.DuringP999Us }))
+	row("the same while any other file is written", "%.1f", of(func(f snapshotFigure) float64 { return f.FloorP999Us }))
 }
 
 func (r *report) printNode() {

@@ -61,7 +61,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
 	loads := flag.String("loads", "writes,reads", "kinds of load: writes, reads, which are linearizable")
-	factors := flag.String("factors", "0.5,2,5,10", "multiples of the sustainable load to offer, beside 1 and 1.2, the better of which is the peak")
+	factors := flag.String("factors", "0.5,1,1.2,1.5,2,5,10", "multiples of the sustainable load to offer; that of which most is answered is the peak")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each load is offered")
 	flag.IntVar(&o.shards, "shards", 3, "number of shards")
 	flag.IntVar(&o.clients, "clients", 4, "clients of the library, each with connections of its own")
@@ -233,7 +233,7 @@ func (o options) measureLoad(ctx context.Context, load string, clients []*client
 
 // offerAll fills in the stages, and the peak.
 func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) error {
-	factors := slices.Compact(slices.Sorted(slices.Values(append([]float64{1, searchStep}, o.factors...))))
+	factors := slices.Compact(slices.Sorted(slices.Values(o.factors)))
 	rounds := make([][]*Outcome, len(factors))
 	o.calmDown(ctx, l, calls) // from the search
 	for round := range o.rounds {
@@ -254,7 +254,7 @@ func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) erro
 		middle.P50 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P50) }))
 		middle.P99 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P99) }))
 		l.Stages = append(l.Stages, stageReport{Factor: factors[i], Outcome: middle, WorstGoodput: all[0].Goodput})
-		if factors[i] <= searchStep && (l.Peak == nil || middle.Goodput > l.Peak.Goodput) {
+		if l.Peak == nil || middle.Goodput > l.Peak.Goodput {
 			l.Peak = middle
 		}
 	}

@@ -23,8 +23,7 @@ type loadReport struct {
 	ValueSize int    `json:"value_size"`
 	// NodeCores is the processor time that each node might use; 0: any.
 	NodeCores float64 `json:"node_cores,omitempty"`
-	// Sustainable is the highest load that was answered in time, to a hundredth; Peak is the stage, up to a fifth above that, in which
-	// most was.
+	// Sustainable is the highest load that was answered in time, to a hundredth; Peak is the stage in which most was.
 	Sustainable *Outcome      `json:"sustainable"`
 	Peak        *Outcome      `json:"peak"`
 	Stages      []stageReport `json:"stages"`
