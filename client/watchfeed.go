@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -243,6 +244,8 @@ func (f *watchFeed) run() {
 			f.lacking[n] = true
 			continue
 		}
+		// The others come first. One that is cut off from its group would take the next stream too, and tell of nothing.
+		way.turn = slices.Index(sr.replicas, n) + 1
 		if failed.silent() {
 			doubt(n, sr)
 		}

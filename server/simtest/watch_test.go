@@ -1,0 +1,70 @@
+package simtest
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// A leader is cut off from the other nodes, but not from a client that only watches, and so has no other calls to learn of the next leader by.
+func TestWatchLeavesALeaderThatIsCutOff(t *testing.T) {
+	if raceDetector {
+		t.Skip("the race detector crashes by itself in long bubbles: see race in the Makefile")
+	}
+	runtime.GC() // twice, as in Run
+	runtime.GC()
+	synctest.Test(t, func(t *testing.T) {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		w := &world{random: rand.New(rand.NewPCG(1, 0)), result: new(Result), logger: slog.New(slog.DiscardHandler), bad: cancel}
+		defer w.lives.Wait()
+		defer w.endAll()
+		must(w.open(ctx))
+		defer w.admin.Close()
+		defer w.load.Close()
+		// The leader is the preferred replica, with which a client begins that knows of no leader.
+		key, routes := []byte("watched"), w.machines[0].running().node.Map()
+		s, _ := routes.Shard(routes.ShardOf(shard.SlotOf(key)))
+		first := w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.id == string(s.Preferred) })]
+		for g, _ := first.running().node.Host().Group(s.ID); !g.IsLeader(); time.Sleep(time.Second) { // virtual
+			must(ctx.Err())
+		}
+		host := w.network.Host("watchers")
+		connect := func() *client.Client {
+			c, err := client.New(ctx, []string{w.machines[0].address}, client.WithDialer(host.Dial))
+			must(err)
+			return c
+		}
+		writer, watcher := connect(), connect()
+		defer writer.Close()
+		defer watcher.Close()
+		watch, err := watcher.Watch(ctx, client.Key(key))
+		must(err)
+		defer watch.Close()
+
+		for _, value := range []string{"before", "while the leader is cut off"} {
+			soon, stop := context.WithTimeout(ctx, 6*time.Second) // too short for being sent away by it twice
+			defer stop()
+			_, err := writer.Set(ctx, key, []byte(value))
+			must(err)
+			if change, err := watch.Next(soon); err != nil || string(change.Value) != value {
+				t.Fatalf("%s: %q, %v", value, change.Value, err)
+			}
+			cutFromNodes(w, []*machine{first})
+		}
+	})
+}
