@@ -272,9 +272,12 @@ func (o *positionOperation) try(ctx context.Context, c *Client, a *attempt) *fai
 	})
 }
 
-// Next returns the next change, and waits for it. Errors: ctx's, after which the watch goes on; and those that end it: a
+// Next returns the next change, and waits for it. Errors: ctx's, even while changes wait, after which the watch goes on; and those that end it: a
 // *CompactedError, ErrClosed, ErrLimit where a node has too many watches, ErrUnsupported.
 func (w *Watch) Next(ctx context.Context) (Change, error) {
+	if err := ctx.Err(); err != nil {
+		return Change{}, err
+	}
 	for {
 		change, found, err := w.pop()
 		if found || err != nil {

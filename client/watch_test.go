@@ -611,3 +611,19 @@ func TestAPartThatComesBackIsNotCancelled(t *testing.T) {
 		t.Error("it is still watched")
 	}
 }
+
+// Who reads more slowly than changes come hears of its context's end all the same, and loses nothing by it.
+func TestNextEndsWhileChangesWait(t *testing.T) {
+	f := newFakeCluster(t, 1, 1)
+	w := watch(t, f.client(), All())
+	f.write("a", "1")
+	<-w.arrived
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if change, err := w.Next(ctx); !errors.Is(err, context.Canceled) {
+		t.Fatalf("%q, %v", change.Key, err)
+	}
+	if got := next(t, w); got != "set a=1" {
+		t.Errorf("afterwards: %s", got)
+	}
+}
