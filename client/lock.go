@@ -54,7 +54,7 @@ type Lock struct {
 // lock from its holder, who hears of it within a third of ttl.
 //
 // Who waits gets the lock in the order of arrival. Each follows the one before it, so that nobody asks again and again, and a lock that is given back wakes one
-// who waits, not all. One that dies is passed over once its ttl is over.
+// who waits, not all. One that dies is passed over once its ttl is over. Who has a place in the queue keeps it while the shard is overloaded.
 //
 // Errors: ErrUnavailable, also where ctx ends; ErrOutcomeUnknown, after which the lock may be held by nobody for ttl; ErrLimit, ErrInvalid,
 // ErrUnsupported.
@@ -100,8 +100,24 @@ func queueOf(name []byte) ([]byte, error) {
 	return beside(name, suffix)
 }
 
-// acquire attaches the lock's key to the lease, once its turn has come.
+// acquire attaches the lock's key to the lease, once its turn has come. An overload costs it no place that it has in the queue.
 func (l *Lock) acquire(ctx context.Context) error {
+	for {
+		err := l.advance(ctx)
+		overload, refused := errors.AsType[*OverloadedError](err)
+		switch {
+		case !refused || l.queued == 0:
+			return err
+		case l.lease.Err() != nil:
+			return l.lease.Err()
+		case !sleep(ctx, jitter(max(overload.RetryAfter, lockLook))):
+			return fmt.Errorf("%w: %w", err, endOf(ctx))
+		}
+	}
+}
+
+// advance is acquire up to the first call that fails.
+func (l *Lock) advance(ctx context.Context) error {
 	for {
 		before, err := l.before(ctx)
 		if err != nil {
@@ -168,7 +184,7 @@ func (l *Lock) write(ctx context.Context) (version uint64, err error) {
 	return done.Version, err
 }
 
-// lockLook is how often a key is looked at that can't be watched.
+// lockLook is how often a key is looked at that can't be watched, or whose shard is overloaded.
 const lockLook = 250 * time.Millisecond
 
 // waitFor returns once a key is gone.
@@ -190,7 +206,7 @@ func (l *Lock) waitFor(ctx context.Context, key []byte) error {
 			if _, err := l.c.TTL(ctx, key); errors.Is(err, ErrNotFound) {
 				return nil
 			}
-		case !errors.Is(err, ErrCompacted) && !errors.Is(err, context.DeadlineExceeded):
+		case errors.Is(err, ErrOverloaded), !errors.Is(err, ErrCompacted) && !errors.Is(err, context.DeadlineExceeded):
 			return err
 		}
 	}
