@@ -46,7 +46,9 @@ func (a *app) lockCommand() *cobra.Command {
 		Long: `Waits for the lock, for --timeout at most, runs the command while it holds it, and exits with the command's exit code, 128 and the
 signal's number if a signal ended it. Without the lock in time the command is not run, and the exit code is 5; ` + "`ostraka get NAME`" + ` tells who has it.
 
-Signals are passed on to the command. If this process is killed, the command is, too, and the lock is free after --ttl.
+Signals are passed on to the command. If this process is killed, the command is, too, and the lock is free after --ttl. Both hold for all
+of the command's process group, unless stdin is a terminal: there the command has no group of its own, so what it has started is neither
+signalled nor killed, and may run on beside the next holder, as may the command itself on other systems than Linux. </dev/null avoids that.
 
 Should the cluster not be heard of for nearly the whole --ttl, the lock counts as lost, since somebody else may get it then. The command is
 sent SIGTERM, and SIGKILL after another tenth of --ttl; if it ends with 0 nevertheless, the exit code is 6. Mind that a process that was
@@ -121,9 +123,17 @@ func (a *app) runWhile(interrupted context.Context, l lock, grace time.Duration,
 	if err := interrupted.Err(); err != nil {
 		return 0, err
 	}
+	var guard *groupGuard
+	if !terminal {
+		if guard, err = startGroupGuard(); err != nil {
+			a.say("ostraka: should this process be killed, what the command starts will go on: %s", err)
+		}
+		defer guard.dismiss()
+	}
 	if err := child.Start(); err != nil {
 		return 0, err
 	}
+	guard.watch(child.Process.Pid)
 	send := func(s os.Signal) {
 		to := child.Process.Pid
 		if !terminal {

@@ -30,6 +30,27 @@ func TestLockRunsACommand(t *testing.T) {
 	}
 }
 
+// What a command leaves running when it ends in good order is not killed.
+func TestLockSparesWhatIsLeftBehind(t *testing.T) {
+	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, theirs := os.NewFile(uintptr(ends[0]), "ours"), os.NewFile(uintptr(ends[1]), "theirs")
+	defer ours.Close()
+	f := newFake()
+	f.lock = &fakeLock{lost: make(chan struct{})}
+	a := &app{in: theirs, out: theirs, err: theirs, connect: f.connect, lookupEnv: os.LookupEnv}
+	code := a.run(t.Context(), []string{"lock", "job", "--", "sh", "-c", "head -n 1 <&1 &"})
+	theirs.Close()
+	if _, err := ours.WriteString("alive\n"); err != nil {
+		t.Fatal(err)
+	}
+	if echo, err := io.ReadAll(ours); code != exitDone || string(echo) != "alive\n" {
+		t.Errorf("code %d, %q, %v", code, echo, err)
+	}
+}
+
 // announced closes what it is to when something is written to it.
 type announced struct{ to chan struct{} }
 

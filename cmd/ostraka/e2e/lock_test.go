@@ -130,12 +130,12 @@ func TestLockWhileLeadersFail(t *testing.T) {
 	await(t, c, cluster.Converged)
 }
 
-// A process that holds a lock is killed: its command dies with it, and the lock is free after its TTL.
+// A process that holds a lock is killed: its command dies with it, as does what that has started, and the lock is free after its TTL.
 func TestLockCommand(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, cluster.Options{})
 	at := "--endpoints=" + strings.Join(c.Endpoints(), ",")
-	holder := exec.Command(binary, "lock", "job", at, "--timeout=60s", "--ttl=1500ms", "--", "sh", "-c", "echo $OSTRAKA_LOCK_TOKEN; echo $$; exec sleep 300")
+	holder := exec.Command(binary, "lock", "job", at, "--timeout=60s", "--ttl=1500ms", "--", "sh", "-c", "echo $OSTRAKA_LOCK_TOKEN; sleep 300 & echo $!; wait")
 	out, err := holder.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestLockCommand(t *testing.T) {
 		}
 		return n
 	}
-	token, command := number(), int(number())
+	token, started := number(), int(number())
 
 	for _, timeout := range []string{"300ms", "5s", "30s"} { // on a busy machine it takes longer to learn who has it
 		status, _, stderr := ostraka(t, "", "lock", "job", at, "--timeout="+timeout, "--", "true")
@@ -167,15 +167,15 @@ func TestLockCommand(t *testing.T) {
 	if err := holder.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	holder.Wait()
+	defer holder.Wait()
 	status, stdout, stderr := ostraka(t, "", "lock", "job", at, "--timeout=60s", "--", "sh", "-c", "echo $OSTRAKA_LOCK_TOKEN; exit 7")
 	if next, err := strconv.ParseUint(strings.TrimSpace(stdout), 10, 64); status != 7 || err != nil || next <= token {
 		t.Errorf("after the holder was killed: exit status %d, token %q after %d, %s", status, stdout, token, stderr)
 	}
-	for deadline := time.Now().Add(patience); syscall.Kill(command, 0) == nil; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the command of the killed process goes on")
-		}
+	overdue := time.AfterFunc(patience, func() { syscall.Kill(started, syscall.SIGKILL) })
+	lines.Scan() // until all have ended that could write
+	if !overdue.Stop() {
+		t.Fatal("the command of the killed process goes on")
 	}
 
 	for _, step := range []struct {
