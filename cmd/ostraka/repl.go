@@ -29,7 +29,7 @@ func (a *app) replCommand() *cobra.Command {
 		Short: "Run commands line by line over one connection",
 		Long: `Takes what would follow ostraka on a command line, one command a line, with quotes as in a shell. At a terminal it has
 history (kept in ~/.ostraka_history, or the file that OSTRAKA_HISTORY names; empty: not kept) and completion: Tab completes commands, flags
-and keys. Ctrl-C ends a command that runs, Ctrl-D the session.
+and keys. Ctrl-C ends a command that runs, or clears the line; Ctrl-D ends the session.
 
 Fed from a file or a pipe it prints no prompt, and stops at the first command that fails, with its exit code. Lines that begin with #
 are comments. What reads stdin, as set KEY -, is refused there.`,
@@ -154,7 +154,7 @@ func (r *repl) converse(ctx context.Context, in *os.File) error {
 	t := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{in, out}, "ostraka> ")
+	}{keyboard{in}, out}, "ostraka> ")
 	history, err := openHistory(r.historyPath())
 	if err != nil {
 		r.app.say("ostraka: history is not kept: %s", err)
@@ -179,6 +179,25 @@ func (r *repl) converse(ctx context.Context, in *os.File) error {
 		}
 		out.end()
 	}
+}
+
+const (
+	keyCtrlC = 0x03
+	// keyClear is Ctrl-G, which means nothing to term.Terminal, so that completer.key is asked.
+	keyClear = 0x07
+)
+
+// keyboard turns Ctrl-C into keyClear: term.Terminal would take it for the end of input.
+type keyboard struct{ io.Reader }
+
+func (k keyboard) Read(b []byte) (int, error) {
+	n, err := k.Reader.Read(b)
+	for i := range n {
+		if b[i] == keyCtrlC {
+			b[i] = keyClear
+		}
+	}
+	return n, err
 }
 
 // endTidily has SIGTERM end the program with the terminal as it was.
@@ -245,20 +264,32 @@ const (
 	completionPatience = 500 * time.Millisecond
 )
 
-// keysFrom returns the first keys with a prefix.
+// keysFrom returns the first keys with a prefix, and so many of the later ones that they have no more in common than all have: of user:000 to
+// user:999, those up to user:031, and user:100.
 func (r *repl) keysFrom(prefix string) (keys []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), completionPatience)
 	defer cancel()
-	for item, err := range r.kv.Scan(ctx, client.Prefix([]byte(prefix)), client.KeysOnly(), client.Limit(completionsMax)) {
-		if err != nil {
-			return nil
+	rest := client.Prefix([]byte(prefix))
+	var last []byte
+	for limit := completionsMax; ; limit = 1 {
+		found := 0
+		for item, err := range r.kv.Scan(ctx, rest, client.KeysOnly(), client.After(last), client.Limit(limit)) {
+			if err != nil {
+				return nil
+			}
+			found, last = found+1, item.Key
+			if key := string(item.Key); !strings.ContainsFunc(key, needsQuotes) {
+				keys = append(keys, key)
+			}
 		}
-		if key := string(item.Key); !strings.ContainsFunc(key, func(c rune) bool { return c <= ' ' || strings.ContainsRune(`"'\#`, c) || c == '\uFFFD' }) {
-			keys = append(keys, key)
+		if found < limit || len(keys) == 0 || commonPrefix(keys) == prefix {
+			return keys
 		}
+		rest.Start = client.Prefix([]byte(commonPrefix(keys))).End
 	}
-	return keys
 }
+
+func needsQuotes(c rune) bool { return c <= ' ' || strings.ContainsRune(`"'\#`, c) || c == '\uFFFD' }
 
 // completer completes the word under the cursor: a command, a flag of the command, or a key.
 type completer struct {
@@ -270,6 +301,9 @@ type completer struct {
 
 // key is the terminal's callback for each key that is typed.
 func (c completer) key(line string, pos int, key rune) (string, int, bool) {
+	if key == keyClear {
+		return "", 0, true
+	}
 	if key != '\t' {
 		return "", 0, false
 	}

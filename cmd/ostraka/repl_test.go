@@ -1,12 +1,17 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
 func TestReplObeys(t *testing.T) {
@@ -88,6 +93,28 @@ func TestReplCompletion(t *testing.T) {
 	}
 	if _, _, ok := c.key("get", 3, 'x'); ok {
 		t.Error("a letter is taken for a completion")
+	}
+}
+
+// Tab adds what all keys have in common, not only those that it would show.
+func TestReplCompletionOfManyKeys(t *testing.T) {
+	kv := clienttest.Start(t, clienttest.WithShards(1)).Client(t)
+	items := []client.SetItem{{Key: []byte("visits")}}
+	for i := range 200 {
+		items = append(items, client.SetItem{Key: fmt.Appendf(nil, "user:%03d", i)})
+	}
+	if err := errors.Join(kv.MultiSet(t.Context(), items)...); err != nil {
+		t.Fatal(err)
+	}
+	r := &repl{kv: clusterClient{kv}}
+	for word, want := range map[string]string{"": "", "u": "user:", "user:": "user:", "user:1": "user:1", "v": "visits"} {
+		var keys []string
+		for try := 0; keys == nil && try < 20; try++ { // on a busy machine Tab may lose its patience
+			keys = r.keysFrom(word)
+		}
+		if keys == nil || commonPrefix(keys) != want {
+			t.Errorf("%q: want %q of %v", word, want, keys)
+		}
 	}
 }
 
