@@ -7,17 +7,20 @@ import (
 	"log"
 	"time"
 
+	"go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
 // connected returns a client of a node in this process, where yours would be elsewhere: see [client.New]. end closes both.
-func connected() (c *client.Client, end func()) {
+func connected(opts ...client.Option) (c *client.Client, end func()) {
 	cluster, err := clienttest.Open()
 	if err != nil {
 		log.Fatal(err)
 	}
-	c, err = client.New(context.Background(), cluster.Endpoints())
+	c, err = client.New(context.Background(), cluster.Endpoints(), opts...)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -150,7 +153,7 @@ func ExampleClient_Expire() {
 	// 0s
 }
 
-// Many keys of any shards take one request to each node. Each has its own result.
+// Many keys of any shards share their requests to each node. Each has its own result.
 func ExampleClient_MultiGet() {
 	c, end := connected()
 	defer end()
@@ -202,4 +205,183 @@ func ExampleClient_Grant() {
 	_, err = c.Get(ctx, []byte("{worker-7}address"))
 	fmt.Println(errors.Is(err, client.ErrNotFound))
 	// Output: true
+}
+
+func ExampleClient_MultiDelete() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	if _, err := c.Set(ctx, key, []byte("alice"), client.WithTTL(time.Hour)); err != nil {
+		log.Fatal(err)
+	}
+	results, errs := c.MultiDelete(ctx, [][]byte{key, []byte("none")})
+	fmt.Println(results[0].Deleted, results[1].Deleted, errors.Join(errs...))
+	// Output: true false <nil>
+}
+
+func ExampleClient_TTL() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	if _, err := c.Set(ctx, key, []byte("alice"), client.WithTTL(time.Hour)); err != nil {
+		log.Fatal(err)
+	}
+	info, err := c.TTL(ctx, key)
+	fmt.Println(info.TTL.Round(time.Minute), info.Size, err)
+	// Output: 1h0m0s 5 <nil>
+}
+
+func ExampleClient_Persist() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	if _, err := c.Set(ctx, key, []byte("alice"), client.WithTTL(time.Hour)); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := c.Persist(ctx, key); err != nil {
+		log.Fatal(err)
+	}
+	info, err := c.TTL(ctx, key)
+	fmt.Println(info.TTL, err) // it does not expire
+	// Output: 0s <nil>
+}
+
+// Who has read a key before it was touched has to read it again.
+func ExampleClient_Touch() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	before, err := c.Set(ctx, key, []byte("alice"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := c.Touch(ctx, key); err != nil {
+		log.Fatal(err)
+	}
+	_, err = c.Set(ctx, key, []byte("bob"), client.IfVersion(before.Version))
+	fmt.Println(errors.Is(err, client.ErrConditionNotMet))
+	// Output: true
+}
+
+func ExampleClient_Status() {
+	c, end := connected()
+	defer end()
+
+	status, err := c.Status(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("shard", status.Shards[0].ID, "is led by", status.Shards[0].Leader)
+	// Output: shard 1 is led by n1
+}
+
+func ExampleClient_TokenOf() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("visits")
+
+	r, err := c.Increment(ctx, key, 1)
+	if err != nil {
+		log.Fatal(err)
+	}
+	v, err := c.Get(ctx, key, client.Stale(), client.AtLeast(c.TokenOf(key, r.Version)))
+	fmt.Printf("%s, %v\n", v.Value, err)
+	// Output: 1, <nil>
+}
+
+// One token stands for all writes of a session, in whichever shards.
+func ExampleMergeTokens() {
+	c, end := connected()
+	defer end()
+	ctx, keys := context.Background(), [][]byte{[]byte("cart"), []byte("address")}
+
+	var seen client.ReadToken
+	for _, key := range keys {
+		written, err := c.Set(ctx, key, []byte("new"))
+		if err != nil {
+			log.Fatal(err)
+		}
+		if seen, err = client.MergeTokens(seen, written.Token()); err != nil {
+			log.Fatal(err)
+		}
+	}
+	for _, key := range keys {
+		v, err := c.Get(ctx, key, client.Stale(), client.AtLeast(seen))
+		fmt.Printf("%s %s, %v\n", v.Value, key, err)
+	}
+	// Output:
+	// new cart, <nil>
+	// new address, <nil>
+}
+
+func ExampleByLease() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	if _, err := c.Set(ctx, key, []byte("alice"), client.WithTTL(time.Hour)); err != nil {
+		log.Fatal(err)
+	}
+	v, err := c.Get(ctx, key, client.ByLease())
+	fmt.Printf("%s, %v\n", v.Value, err)
+	// Output: alice, <nil>
+}
+
+func ExampleOrFail() {
+	c, end := connected()
+	defer end()
+	ctx, key := context.Background(), []byte("session")
+
+	written, err := c.Set(ctx, key, []byte("alice"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	v, err := c.Get(ctx, key, client.Stale(), client.AtLeast(written.Token()), client.OrFail())
+	if errors.Is(err, client.ErrTooOld) {
+		fmt.Println("no replica that was asked has it yet")
+		return
+	}
+	fmt.Printf("%s, %v\n", v.Value, err)
+	// Output: alice, <nil>
+}
+
+// What is deleted while the scan runs is shown all the same.
+func ExampleConsistent() {
+	c, end := connected()
+	defer end()
+	ctx, last := context.Background(), []byte("{cart}pears")
+
+	if err := errors.Join(c.MultiSet(ctx, []client.SetItem{{Key: []byte("{cart}apples")}, {Key: last}})...); err != nil {
+		log.Fatal(err)
+	}
+	for item, err := range c.Scan(ctx, client.Prefix([]byte("{cart}")), client.Consistent(), client.PageSize(1)) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%s\n", item.Key)
+		if _, err := c.Delete(ctx, last); err != nil {
+			log.Fatal(err)
+		}
+	}
+	// Output:
+	// {cart}apples
+	// {cart}pears
+}
+
+func ExampleWithTracing() {
+	spans := tracetest.NewInMemoryExporter() // yours would send them somewhere
+	c, end := connected(client.WithTracing(trace.NewTracerProvider(trace.WithSyncer(spans))))
+	defer end()
+
+	if _, err := c.Set(context.Background(), []byte("greeting"), []byte("hello")); err != nil {
+		log.Fatal(err)
+	}
+	for _, span := range spans.GetSpans() {
+		fmt.Println(span.Name, span.SpanKind)
+	}
+	// Output: set client
 }

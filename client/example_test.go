@@ -145,23 +145,6 @@ func ExamplePrefix() {
 	// Output: [user:, user;)
 }
 
-func ExampleAdmin_Bootstrap() {
-	a, err := client.NewAdmin([]string{"127.0.0.1:7400"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer a.Close()
-	made, err := a.Bootstrap(context.Background(), client.BootstrapSpec{Nodes: []client.NodeSpec{
-		{ID: "n1", Address: "127.0.0.1:7400"},
-		{ID: "n2", Address: "127.0.0.1:7410"},
-		{ID: "n3", Address: "127.0.0.1:7420"},
-	}})
-	if errors.Is(err, client.ErrAlreadyMember) {
-		log.Fatal("one of the nodes belongs to another cluster: ", err)
-	}
-	fmt.Println(made.ClusterID, made.Shards, err)
-}
-
 // Follow keys, and go on after a restart of this program: the token says how far it is.
 func ExampleClient_Watch() {
 	c, end := connected()
