@@ -86,6 +86,9 @@ func TestCallsMax(t *testing.T) {
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_OVERLOADED); d.GetOutcome() != notDone || d.GetRetryAfterMs() == 0 || !strings.Contains(err.Error(), "calls_max is 1") {
 		t.Errorf("%v: %v", err, d)
 	}
+	if _, err := f.admin.Map(t.Context(), &ostrakapb.MapRequest{}); err != nil {
+		t.Errorf("an operator's call meanwhile: %v", err)
+	}
 	close(leave)
 	if err := <-first; err != nil {
 		t.Error(err)
@@ -161,4 +164,25 @@ func sample(t *testing.T, m *metrics, line string) float64 {
 	}
 	t.Fatalf("no line %s in\n%s", line, page.Body)
 	return 0
+}
+
+// A node that is full of calls on keys still hears its operator, and the other nodes.
+func TestCallsMaxIsOfKeysAlone(t *testing.T) {
+	node := newFakeNode(t)
+	g := &gate{limits: node.limits, explain: explainer{node}, metrics: newMetrics(node)}
+	g.calls.Store(int64(g.limits.CallsMax))
+	for service, passes := range map[*grpc.ServiceDesc]bool{
+		&ostrakapb.KV_ServiceDesc: false, &ostrakapb.Admin_ServiceDesc: true, &ostrakapb.Raft_ServiceDesc: true, &ostrakapb.Members_ServiceDesc: true,
+	} {
+		for _, m := range service.Methods {
+			info := &grpc.UnaryServerInfo{FullMethod: "/" + service.ServiceName + "/" + m.MethodName}
+			if _, err := g.call(t.Context(), nil, info, func(context.Context, any) (any, error) { return nil, nil }); (err == nil) != passes {
+				t.Errorf("%s: %v", info.FullMethod, err)
+			}
+		}
+	}
+	info := &grpc.StreamServerInfo{FullMethod: ostrakapb.Raft_Exchange_FullMethodName}
+	if err := g.stream(nil, nil, info, func(any, grpc.ServerStream) error { return nil }); err != nil {
+		t.Errorf("%s: %v", info.FullMethod, err)
+	}
 }

@@ -15,17 +15,23 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-// whileNodesFail kills the leader of most shards and pauses a node, for each of them in turn, and waits for so many steps of work more each time.
-func whileNodesFail(t *testing.T, c *cluster.Cluster, done *atomic.Int64, steps int64) {
+// whileNodesFail kills the leader of most shards and pauses a node, for each of them in turn, and waits for so many steps more of each kind of work each time.
+func whileNodesFail(t *testing.T, c *cluster.Cluster, steps int64, kinds ...*atomic.Int64) {
 	t.Helper()
 	more := func() {
 		t.Helper()
-		goal, deadline := done.Load()+steps, time.Now().Add(patience)
-		for done.Load() < goal {
-			if time.Now().After(deadline) {
-				t.Fatal("no progress")
+		var goals []int64
+		for _, done := range kinds {
+			goals = append(goals, done.Load()+steps)
+		}
+		deadline := time.Now().Add(patience)
+		for i, done := range kinds {
+			for done.Load() < goals[i] {
+				if time.Now().After(deadline) {
+					t.Fatalf("no progress with work %d of %d", i+1, len(kinds))
+				}
+				time.Sleep(5 * time.Millisecond) // between two looks at a condition
 			}
-			time.Sleep(5 * time.Millisecond) // between two looks at a condition
 		}
 	}
 	for _, paused := range c.Nodes() {
@@ -74,16 +80,16 @@ func TestScansWhileNodesFail(t *testing.T) {
 			_, _ = cl.Delete(ctx, guest)
 		}
 	})
-	var whole, lost atomic.Int64
+	var live, viewed, lost atomic.Int64
 	patient, err := client.New(ctx, c.Endpoints(), client.WithTimeout(patience)) // the only time that a live scan's pages may take
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { patient.Close() })
 	for _, consistent := range []bool{false, true} {
-		cl, opts := patient, []client.ScanOption{client.PageSize(50)}
+		cl, whole, opts := patient, &live, []client.ScanOption{client.PageSize(50)}
 		if consistent {
-			cl, opts = connect(t, c), append(opts, client.Consistent())
+			cl, whole, opts = connect(t, c), &viewed, append(opts, client.Consistent())
 		}
 		running.Go(func() {
 			for ctx.Err() == nil {
@@ -120,11 +126,12 @@ func TestScansWhileNodesFail(t *testing.T) {
 			}
 		})
 	}
-	whileNodesFail(t, c, &whole, 5)
-	t.Logf("%d whole scans, %d that were lost", whole.Load(), lost.Load())
+	whileNodesFail(t, c, 3, &live, &viewed)
+	t.Logf("%d whole scans, %d consistent ones, %d that were lost", live.Load(), viewed.Load(), lost.Load())
 }
 
 // A stale read with a bound sees all that was acknowledged longer ago, whether a replica answers it or the near cache, while nodes are killed and paused.
+// One with the token of a write sees that write.
 func TestStaleReadsKeepTheirBound(t *testing.T) {
 	notWithRace(t)
 	t.Parallel()
@@ -136,19 +143,20 @@ func TestStaleReadsKeepTheirBound(t *testing.T) {
 	type acknowledged struct {
 		value int64
 		at    time.Time
+		token client.ReadToken
 	}
 	var mu sync.Mutex
 	var written []acknowledged
-	// before is the last value that was acknowledged before a moment.
-	before := func(then time.Time) (value int64) {
+	// before is the last write that was acknowledged before a moment.
+	before := func(then time.Time) acknowledged {
 		mu.Lock()
 		defer mu.Unlock()
 		for i := len(written) - 1; i >= 0; i-- {
 			if written[i].at.Before(then) {
-				return written[i].value
+				return written[i]
 			}
 		}
-		return 0
+		return acknowledged{}
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -158,35 +166,43 @@ func TestStaleReadsKeepTheirBound(t *testing.T) {
 		for ctx.Err() == nil {
 			if r, err := writer.Increment(ctx, key, 1); err == nil {
 				mu.Lock()
-				written = append(written, acknowledged{r.Value, time.Now()})
+				written = append(written, acknowledged{r.Value, time.Now(), writer.TokenOf(key, r.Version)})
 				mu.Unlock()
 				writes.Add(1)
 			}
 			time.Sleep(20 * time.Millisecond) // or the near cache would never have anything
 		}
 	})
+	work := []*atomic.Int64{&writes}
 	for name, opts := range map[string][]client.Option{"replicas": nil, "near cache": {client.WithNearCache(1<<20, client.All())}} {
 		reader, err := client.New(ctx, c.Endpoints(), opts...)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { reader.Close() })
-		running.Go(func() {
-			reads := 0
-			for ; ctx.Err() == nil; reads++ {
-				const bound = 300 * time.Millisecond
-				began := time.Now()
-				v, err := reader.Get(ctx, key, client.StaleWithin(bound))
-				if err != nil {
-					continue
+		for _, byToken := range []bool{false, true} {
+			reads := new(atomic.Int64)
+			work = append(work, reads)
+			running.Go(func() {
+				for ; ctx.Err() == nil; time.Sleep(2 * time.Millisecond) {
+					const bound = 300 * time.Millisecond
+					least, demands := before(time.Now().Add(-bound)), []client.ReadOption{client.StaleWithin(bound)}
+					if byToken {
+						least = before(time.Now())
+						demands = []client.ReadOption{client.Stale(), client.AtLeast(least.token)}
+					}
+					v, err := reader.Get(ctx, key, demands...)
+					if ctx.Err() != nil || errors.Is(err, client.ErrUnavailable) {
+						continue
+					}
+					got, _ := strconv.ParseInt(string(v.Value), 10, 64) // 0 where it is not found
+					if got < least.value || err != nil && !errors.Is(err, client.ErrNotFound) {
+						t.Errorf("%s, by token %t: %d was read (%v), and %d acknowledged %s ago", name, byToken, got, err, least.value, time.Since(least.at))
+					}
+					reads.Add(1)
 				}
-				if got, _ := strconv.ParseInt(string(v.Value), 10, 64); got < before(began.Add(-bound)) {
-					t.Errorf("%s: %d was read, and %d acknowledged %s before", name, got, before(began.Add(-bound)), bound)
-				}
-				time.Sleep(time.Millisecond)
-			}
-			t.Logf("%s: %d reads", name, reads)
-		})
+			})
+		}
 	}
-	whileNodesFail(t, c, &writes, 50) // for longer than the bound
+	whileNodesFail(t, c, 50, work...) // for longer than the bound
 }
