@@ -65,9 +65,9 @@
 //
 // # Many keys
 //
-// [Client.MultiGet], [Client.MultiSet] and [Client.MultiDelete] send one request to each node and report for
-// each key; they are not atomic. [Client.Scan] merges the shards' keys into one ordered sequence with a page of
-// each shard in memory, and is resumed with [After].
+// [Client.MultiGet], [Client.MultiSet] and [Client.MultiDelete] join the keys of each node into requests of
+// up to 256 keys or 1 MiB, and report for each key; they are not atomic. [Client.Scan] merges the shards'
+// keys into one ordered sequence with a page of each shard in memory, and is resumed with [After].
 //
 // # Changes
 //

@@ -46,7 +46,7 @@ func (f readOption) scan(o *scanOptions) { f(&o.read) }
 
 // ByLease reads what a linearizable read would, as long as the clocks of nodes run at nearly the same rate: a leader that holds a lease by
 // its followers' promises answers without asking them. Nodes make and use such promises only if they are told to (--lease-reads); else
-// this is a linearizable read.
+// this is a linearizable read. So is a scan with it, always: the lease would have to hold for a whole page.
 func ByLease() ReadOption {
 	return readOption(func(o *readOptions) { o.level = ostrakapb.ReadLevel_READ_LEVEL_LEASE })
 }

@@ -14,7 +14,7 @@ type GetResult struct {
 	Err error
 }
 
-// MultiGet reads keys of any shards, with one request to each node, and returns a result for each key in
+// MultiGet reads keys of any shards, with few requests to each node, and returns a result for each key in
 // order. It is not atomic: each key is read at its own moment. Errors are per key, as from Get.
 func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption) []GetResult {
 	o := newReadOptions(opts)
@@ -62,7 +62,7 @@ type SetItem struct {
 	Lease []byte
 }
 
-// MultiSet writes keys of any shards, with one request to each node, and returns an error, or nil, for each
+// MultiSet writes keys of any shards, with few requests to each node, and returns an error, or nil, for each
 // item in order. It is not atomic: each item is a Set of its own, and some may be done where others fail. Two
 // items of one key are written in an order that is not defined. Errors are as from Set.
 func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
@@ -90,7 +90,7 @@ func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
 	return errs
 }
 
-// MultiDelete deletes keys of any shards, with one request to each node, and returns for each key in order
+// MultiDelete deletes keys of any shards, with few requests to each node, and returns for each key in order
 // what became of it, and an error or nil. It is not atomic. Errors are as from Delete.
 func (c *Client) MultiDelete(ctx context.Context, keys [][]byte) ([]DeleteResult, []error) {
 	m := c.newMulti(kind{name: "multi-delete", write: true}, len(keys))

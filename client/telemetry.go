@@ -16,7 +16,8 @@ const instrumentation = "github.com/ostraka-db/ostraka/client"
 
 // WithTracing makes a span of each call, of kind client and named by the operation ("get", "multi-set"), as the OpenTelemetry conventions for
 // databases have it: db.system.name is ostraka, error.type one of the words of an error's kind, and ostraka.attempts, ostraka.shard and server.address
-// tell of the last attempt of calls for one shard. Keys and values are left out. A scan has a span for each page.
+// tell of the last attempt of calls for one shard. Keys and values are left out. A scan has a span for each page,
+// a [Consistent] one only for the first page of each shard.
 func WithTracing(p trace.TracerProvider) Option { return func(c *config) { c.traces = p } }
 
 // WithMetrics measures each call in db.client.operation.duration, a histogram in seconds by db.operation.name and error.type. What a near cache
