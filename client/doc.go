@@ -90,7 +90,8 @@
 // A shard of which more is asked than it can do refuses what has waited for too large a part of its time. While it goes on with that, the client
 // sends little more than is answered, and other calls fail at once, with an [*OverloadedError] that says when to come back: waiting for their
 // deadline would not help them, and only make others late. So does a call that finds over 1024 under way, and more before its shard than that has lately
-// answered in half the time that the call is given.
+// answered in half the time that the call is given. The keys of a multi-operation wait for their turn instead, for up to half of its time, as long as
+// the shard answers some and fewer calls are under way.
 //
 // # Tracing and metrics
 //

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -29,8 +28,9 @@ type multi struct {
 	demand *demand // of reads; nil: none
 	parts  []part
 	room   *[]part // of parts
-	// given is the time that it has.
+	// given is the time that it has, from began on.
 	given time.Duration
+	began time.Time
 	// shards are those of its keys.
 	shards map[shard.ID]*multiShard
 	// opsMax shrinks when a message turns out too large as a whole.
@@ -49,6 +49,7 @@ type multiShard struct {
 	any, leader *node
 	drawn       bool
 	pause       time.Duration // that it asks for before the next one
+	throttled   bool          // its further parts wait for the next one
 }
 
 // part is one key's operation. It is pending until it has a result or an error.
@@ -112,7 +113,8 @@ func (m *multi) rounds(ctx context.Context) {
 	ctx, cancel := m.c.cfg.bounded(ctx)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
-	m.given = time.Until(deadline)
+	m.began = time.Now()
+	m.given = deadline.Sub(m.began)
 	defer func() {
 		for _, s := range m.shards {
 			m.c.leave(s.throttle, s.answered)
@@ -137,8 +139,9 @@ func (m *multi) rounds(ctx context.Context) {
 			continue
 		}
 		rt := m.c.routes.Load()
-		messages := m.sendAll(ctx, rt, m.pack(rt, pending))
-		if m.settle(ctx, rt, messages) && !m.pause(ctx, pending) {
+		messages, waiting := m.pack(rt, pending)
+		again := m.settle(ctx, rt, m.sendAll(ctx, rt, messages))
+		if (again || waiting) && !m.pause(ctx, pending) {
 			m.giveUp(ctx, pending)
 		}
 	}
@@ -193,18 +196,17 @@ type message struct {
 	failure *failure
 }
 
-// pack chooses a node for each shard and fills messages, in the order of the parts.
-func (m *multi) pack(rt *routes, pending []*part) []*message {
+// pack chooses a node for each shard and fills messages, in the order of the parts. waiting: some are left for a later round.
+func (m *multi) pack(rt *routes, pending []*part) (messages []*message, waiting bool) {
 	for _, s := range m.shards {
-		s.any, s.leader, s.drawn, s.pause = nil, nil, false, 0
+		s.any, s.leader, s.drawn, s.pause, s.throttled = nil, nil, false, 0, false
 	}
-	var messages []*message
 	var open []*message // those that take more, at most one for each node and size
 	for _, p := range pending {
 		sr := rt.of(p.slot)
 		p.route, p.shard = sr, m.shard(sr)
-		if err := m.admit(p); err != nil {
-			p.err = err
+		if !m.admit(p) {
+			waiting = waiting || p.pending()
 			continue
 		}
 		n := p.shard.node(sr, m.stale && !p.leads)
@@ -222,29 +224,51 @@ func (m *multi) pack(rt *routes, pending []*part) []*message {
 		msg.parts = append(msg.parts, p)
 		msg.bytes += p.bytes
 	}
-	return messages
+	return messages, waiting
 }
 
-// admit makes a part ready for its next sending. An error is the part's for good.
-func (m *multi) admit(p *part) error {
+// admit makes a part ready for its next sending. false: it has failed, or waits for a later round.
+func (m *multi) admit(p *part) bool {
 	stale := m.stale && !p.leads
-	if p.shard.held != nil && !p.name.maybeDone {
-		return &heldError{m.name, p.shard.held}
-	}
-	if !stale && !p.name.maybeDone {
-		if err := p.shard.throttle.hold(); err != nil {
-			return &heldError{m.name, err}
-		}
+	if !p.name.maybeDone && m.holdBack(p, stale) {
+		return false
 	}
 	m.demand.fill(p.op, p.route.id, stale)
 	if p.header != nil {
 		if err := p.name.take(p.route.session, m.c.haveSessions()); err != nil {
-			return fmt.Errorf("%s: %w", m.name, err)
+			p.err = fmt.Errorf("%s: %w", m.name, err)
+			return false
 		}
 		p.header.Attempt++
 		p.name.fill(p.header)
 	}
-	return nil
+	return true
+}
+
+// holdBack tells whether a part is one too many for its shard just now. It fails the part, unless that is to wait.
+func (m *multi) holdBack(p *part, stale bool) bool {
+	s, err := p.shard, p.shard.held
+	if err == nil && !stale {
+		if s.throttled {
+			return true
+		}
+		if err = s.throttle.hold(); err != nil && m.patient(s) {
+			s.throttled, s.way.last, s.pause = true, err, jitter(throttleSpread/4)
+			return true
+		}
+	}
+	if err != nil {
+		p.err = &heldError{m.name, err}
+	}
+	return err != nil
+}
+
+// patient tells whether parts wait for an overloaded shard, where single calls would fail. A few callers with thousands of keys each fill its queue, and
+// yet it does all of them in a small part of their time; while they wait they ask for no more. So they do, as long as it answers some and the client is not crowded,
+// for as large a part of their time as a backlog may take.
+func (m *multi) patient(s *multiShard) bool {
+	now := time.Now()
+	return s.throttle.moves(now) && m.c.underWay.Load() <= backlogFree && now.Sub(m.began) < m.given/backlogParts
 }
 
 func (m *multi) shard(sr *shardRoute) *multiShard {
@@ -267,118 +291,6 @@ func (s *multiShard) node(sr *shardRoute, stale bool) *node {
 		*chosen = s.way.next(sr, stale)
 	}
 	return *chosen
-}
-
-// sendAll sends the messages, a few at once, and returns when all have been answered or have failed. Where the caller gives up
-// meanwhile, the rest are not among those tried, and their parts stay pending.
-func (m *multi) sendAll(ctx context.Context, rt *routes, messages []*message) (tried []*message) {
-	for window := range slices.Chunk(messages, messagesAtOnce) {
-		if ctx.Err() != nil {
-			break
-		}
-		tried = messages[:len(tried)+len(window)]
-		var alone []*message
-		for _, msg := range window {
-			if !m.push(ctx, rt, msg) {
-				alone = append(alone, msg)
-			}
-		}
-		m.sendAlone(ctx, rt, alone)
-		alone = alone[:0]
-		for _, msg := range window {
-			if msg.calls != nil && !m.await(ctx, msg) {
-				alone = append(alone, msg)
-			}
-		}
-		m.sendAlone(ctx, rt, alone)
-	}
-	return tried
-}
-
-// push gives a message's parts to the node's stream, without waiting; false: they are large, or the node has none.
-func (m *multi) push(ctx context.Context, rt *routes, msg *message) bool {
-	if msg.large || msg.node.pipeline.absent() {
-		return false
-	}
-	a := attempt{write: m.write, epoch: uint64(rt.m.Epoch()), node: msg.node}
-	a.deadline, _ = ctx.Deadline() // run gave it one
-	now := time.Now()
-	msg.calls = make([]*pipelineCall, len(msg.parts))
-	for i, p := range msg.parts {
-		a.route, a.name = p.route, p.name
-		msg.calls[i] = m.c.newCall(&a, p.op, now)
-	}
-	msg.group = newCallGroup(msg.calls)
-	msg.pipe, msg.pushErr = msg.node.pipeline.push(msg.calls...)
-	return true
-}
-
-// await waits for the answers to what was pushed, and hands them to the parts; false: the node has no stream, and nothing
-// was done.
-func (m *multi) await(ctx context.Context, msg *message) bool {
-	a := attempt{write: m.write, node: msg.node}
-	if msg.pushErr == nil {
-		msg.pipe.waitAll(ctx, msg.group, msg.calls)
-	}
-	for i, call := range msg.calls {
-		o := outcome{err: msg.pushErr}
-		if msg.pushErr == nil {
-			o = call.takeOutcome()
-		}
-		p := msg.parts[i]
-		a.route = p.route
-		if errors.Is(o.err, errPipelineAbsent) { // then it is so for all, whatever has become of some meanwhile
-			for _, p := range msg.parts {
-				p.result, p.failure = nil, nil
-			}
-			msg.calls = nil
-			return false
-		}
-		if p.result, p.failure = m.c.understood(ctx, &a, o); !m.write && p.failure != nil && p.failure.silent() {
-			p.unheard++
-		}
-	}
-	return true
-}
-
-// sendAlone sends messages by calls of their own, side by side.
-func (m *multi) sendAlone(ctx context.Context, rt *routes, messages []*message) {
-	var wg sync.WaitGroup
-	for i, msg := range messages {
-		if i == len(messages)-1 {
-			m.send(ctx, rt, msg)
-			break
-		}
-		wg.Go(func() { m.send(ctx, rt, msg) })
-	}
-	wg.Wait()
-}
-
-// send makes one request and hands its results to the parts.
-func (m *multi) send(ctx context.Context, rt *routes, msg *message) {
-	req := &ostrakapb.BatchRequest{Header: &ostrakapb.Header{
-		Epoch:    uint64(rt.m.Epoch()),
-		ClientId: m.c.cfg.clientID[:],
-	}}
-	var shards []*shardRoute
-	for _, p := range msg.parts {
-		req.Ops = append(req.Ops, p.op)
-		shards = append(shards, p.route)
-	}
-	what := sending{write: m.write, held: msg.held, bytes: msg.bytes}
-	msg.failure = m.c.send(ctx, shards, msg.node, what, func(ctx context.Context) error {
-		resp, err := msg.node.kv.Batch(ctx, req)
-		if err != nil {
-			return err
-		}
-		if len(resp.GetResults()) != len(msg.parts) {
-			return fmt.Errorf("%d results for %d operations", len(resp.GetResults()), len(msg.parts))
-		}
-		for i, p := range msg.parts {
-			p.result = resp.GetResults()[i]
-		}
-		return nil
-	})
 }
 
 // settle looks at all answers of a round. Parts that may be sent again become pending again, and each of
@@ -409,7 +321,7 @@ func (m *multi) settle(ctx context.Context, rt *routes, messages []*message) (ag
 					linearizable(p.op)
 				}
 			}
-			if f.remedy == giveUp || enough && !p.name.maybeDone {
+			if f.remedy == giveUp || enough && !p.name.maybeDone && !m.patient(p.shard) {
 				p.err = fmt.Errorf("%s: %w", m.name, f.err)
 				continue
 			}

@@ -34,9 +34,9 @@ const (
 type throttle struct {
 	// last is the latest refusal; nil: the throttle is open, and costs its calls nothing more than this look.
 	last atomic.Pointer[refusal]
-	// held is when a call was last held back, by monotonic.
-	held    atomic.Int64
-	backlog backlog
+	// held is when a call was last held back, served when one was last answered while others were refused; by monotonic, 0: never.
+	held, served atomic.Int64
+	backlog      backlog
 
 	mu sync.Mutex
 	// tokens are never negative. What there is above throttleBurst melts as fast as owed ones come.
@@ -125,8 +125,15 @@ func (t *throttle) note(f *failure) (enough bool) {
 	case f == nil || f.detail != nil:
 		t.fillLocked(now)
 		t.owed += throttleShare
+		t.served.Store(monotonic(now))
 	}
 	return false
+}
+
+// moves tells whether a shard that refuses calls also answers some.
+func (t *throttle) moves(now time.Time) bool {
+	served := t.served.Load()
+	return served != 0 && time.Duration(monotonic(now)-served) < throttleMemory
 }
 
 type urgentKey struct{}

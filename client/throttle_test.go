@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -8,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
@@ -129,6 +132,32 @@ func TestCallsInAHurryHoldNobodyBack(t *testing.T) {
 			t.Errorf("%d writes in a hurry were held back: this shows nothing", held.Load())
 		}
 		c.Close()
+	})
+}
+
+// A few callers write many keys at once, more than a shard's queue holds. It takes 100 every 20 ms, and so all in a small part of their time.
+func TestBulkWritesWaitForTheirTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1, 1)
+		c := f.client(WithTimeout(10 * time.Second))
+		defer c.Close()
+		queue := rate.NewLimiter(5000, 100)
+		f.node("n1").play(func(_ context.Context, req any) (any, error) {
+			if isWrite(req) && !queue.Allow() {
+				return nil, detailed(notDone(ostrakapb.Reason_REASON_OVERLOADED))
+			}
+			return nil, nil
+		})
+		var callers sync.WaitGroup
+		for range 4 {
+			callers.Go(func() {
+				_, items := numbered(1000)
+				if err := cmp.Or(c.MultiSet(t.Context(), items)...); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
 	})
 }
 
