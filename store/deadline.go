@@ -20,7 +20,8 @@ func (s *Store) dueLocked(slot uint16, from []byte, cutoff Time, limit int, fn f
 		from = first[:]
 	}
 	s.deadlines.Ascend(from, func(refs []arena.Ref) bool {
-		for _, ref := range refs {
+		for i, ref := range refs {
+			prefetchAhead(s.items.cells.Reader(), refs[:min(i+limit+1, len(refs))], i)
 			r := decodeItem(s.items.cells.Bytes(ref))
 			if r.slot != slot || r.expiresAt > cutoff || r.expiresAt < 0 || limit == 0 {
 				return false
@@ -53,7 +54,7 @@ func (s *Store) removeDeadlineLocked(t *table, r *record) {
 	if r.expiresAt == 0 {
 		return
 	}
-	s.deadlines.Remove(s.items.dueKey(r.ref))
+	s.deadlines.Remove(s.items.dueKey(r.ref), r.ref)
 	if r.expiresAt < 0 {
 		t.attached--
 		s.leased--

@@ -11,7 +11,7 @@ import (
 func TestAWriteFindsBrokenInvariants(t *testing.T) {
 	op := Op{Kind: OpSet, Key: []byte("k"), TTL: 5}
 	for want, spoil := range map[string]func(*Store){
-		"not in the order": func(s *Store) { s.byKey.Remove(op.Key) },
+		"not in the order": func(s *Store) { s.byKey.Remove(op.Key, s.byKey.Find(op.Key)) },
 		"items, want":      func(s *Store) { s.stats.Expiring++ },
 	} {
 		t.Run(want, func(t *testing.T) {

@@ -118,13 +118,13 @@ func (s *Store) setAsideLocked(held *record, cell []byte) bool {
 // repointLocked makes next, which has a place, take held's in all indexes.
 func (s *Store) repointLocked(t *table, hash uint64, held, next *record) {
 	s.index.Replace(&t.keys, hash, held.key, next.ref)
-	s.byKey.Replace(held.key, next.ref)
+	s.byKey.Replace(held.key, held.ref, next.ref)
 	switch {
 	case next.expiresAt != held.expiresAt:
 		s.removeDeadlineLocked(t, held)
 		s.addDeadlineLocked(t, next)
 	case next.expiresAt != 0:
-		s.deadlines.Replace(s.items.dueKey(held.ref), next.ref)
+		s.deadlines.Replace(s.items.dueKey(held.ref), held.ref, next.ref)
 	}
 }
 
@@ -138,7 +138,7 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	s.stats.subtract(r, checksum)
 	s.largest.withdraw(r)
 	s.index.Remove(&t.keys, hash, r.key)
-	s.byKey.Remove(r.key)
+	s.byKey.Remove(r.key, r.ref)
 	s.removeDeadlineLocked(t, r)
 	s.supersedeLocked(r)
 	if arena.Invariants {
@@ -151,9 +151,9 @@ func (s *Store) forgetLocked(ref arena.Ref) {
 	r := s.items.record(ref)
 	s.stats.subtract(&r, r.checksum())
 	s.largest.withdraw(&r)
-	s.byKey.Remove(r.key)
+	s.byKey.Remove(r.key, r.ref)
 	if r.expiresAt != 0 {
-		s.deadlines.Remove(s.items.dueKey(ref))
+		s.deadlines.Remove(s.items.dueKey(ref), ref)
 	}
 	s.supersedeLocked(&r)
 }

@@ -187,15 +187,11 @@ func (t *Tree) shiftLeft(parent *inner, at int) {
 	parent.setSeparator(at, t.keys.Key(right.refs[0]))
 }
 
-// Remove takes a key out, which must be there.
-func (t *Tree) Remove(key []byte) {
+// Remove takes a key out, which must be there with this reference.
+func (t *Tree) Remove(key []byte, ref arena.Ref) {
 	var p path
 	l := t.descend(key, &p)
-	at, found := t.searchLeaf(l, key)
-	if !found {
-		panic("order: a key to be removed is missing")
-	}
-	l.removeAt(at)
+	l.removeAt(l.placeOf(ref))
 	t.count--
 	t.shrink(&p)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math/bits"
+	"slices"
 	"unsafe"
 
 	"github.com/ostraka-db/ostraka/store/internal/arena"
@@ -138,6 +139,15 @@ func (t *Tree) searchLeaf(l *leaf, key []byte) (at int, found bool) {
 		}
 	}
 	return low, false
+}
+
+// placeOf returns where a reference stands. To look at all takes less than a wait for one key, and searchLeaf may need six where heads are alike, as in the order of expiry.
+func (l *leaf) placeOf(ref arena.Ref) int {
+	at := slices.Index(l.refs[:l.count], ref)
+	if at < 0 {
+		panic("order: a reference is not in its key's leaf")
+	}
+	return at
 }
 
 // searchInner returns the child that a key belongs to.

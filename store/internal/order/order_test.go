@@ -38,7 +38,7 @@ func (h *harness) set(key string) {
 	h.next++
 	h.keys[h.next] = []byte(key)
 	if old := h.want[key]; old != 0 {
-		h.tree.Replace([]byte(key), h.next)
+		h.tree.Replace([]byte(key), old, h.next)
 		delete(h.keys, old)
 	} else if err := h.tree.Insert([]byte(key), h.next); err != nil {
 		h.t.Fatal(err)
@@ -51,7 +51,7 @@ func (h *harness) remove(key string) {
 		h.t.Fatalf("%q: found %d, want %d", key, got, h.want[key])
 	}
 	if ref := h.want[key]; ref != 0 {
-		h.tree.Remove([]byte(key))
+		h.tree.Remove([]byte(key), ref)
 		delete(h.want, key)
 		delete(h.keys, ref)
 	}

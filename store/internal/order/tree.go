@@ -112,14 +112,10 @@ func (t *Tree) Find(key []byte) arena.Ref {
 	return 0
 }
 
-// Replace puts another reference in the place of that of a key, which must be there.
-func (t *Tree) Replace(key []byte, ref arena.Ref) {
+// Replace puts another reference in the place of old, which must be that of the key.
+func (t *Tree) Replace(key []byte, old, ref arena.Ref) {
 	l := t.leafOf(key)
-	at, found := t.searchLeaf(l, key)
-	if !found {
-		panic("order: a key to be replaced is missing")
-	}
-	l.refs[at] = ref
+	l.refs[l.placeOf(old)] = ref
 }
 
 // Ascend calls fn with references in order, from the first key that is at least from on, as many at a time as lie together.
