@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ostraka-db/ostraka/store"
@@ -199,16 +198,8 @@ func (s *scheduler) reapFirst(ctx context.Context, l *life, m *shardMachine, sur
 	defer cancel()
 	before := m.store.Load().MemoryStats().Live()
 	for sent := 0; sent < evictReapsMax && freed < surplus; {
-		now := m.now()
-		slots := m.store.Load().DueSlots(now, evictReaps)
-		sent += len(slots)
-		var keys atomic.Int64
-		var running sync.WaitGroup
-		for _, slot := range slots {
-			running.Go(func() { keys.Add(int64(l.reap(ctx, slot, now, evictKeysMax).keys)) })
-		}
-		running.Wait()
-		if keys.Load() == 0 {
+		r := l.reapDue(ctx, m, evictReaps, evictKeysMax)
+		if sent += r.slices; r.keys == 0 {
 			break // nothing is left, or it could not be logged in time
 		}
 		freed = before - m.store.Load().MemoryStats().Live()

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 //     readers up for as long as it is applied, so its size follows what the slices before it took: about reapSlice;
 //   - all slices together take ReapConfig.Share of a core, by what applying them takes here and reapEntryCost each. Every replica applies
 //     what its leader did, so a node spends that for its own shards, and as much for those of each other leader that reaps;
-//   - a shard has one slice on its way, so that what callers write goes in between.
+//   - a shard has reapTogether slices on their way, which share a sync, and then a pause. What others felt most was a sync for each slice (docs/decisions/0033).
 //
 // Where a node is close to its memory limit they go faster: evict.go.
 
@@ -27,16 +28,19 @@ const (
 	reapLimitMin = 16
 	// reapEntryCost is about what an entry costs besides being applied: packing, logging, sending, waking.
 	reapEntryCost = 50 * time.Microsecond
-	// reapBeats is for how many beats a job may go on, and how many beats' share it may save up, while slices take their time to be logged.
+	// reapBeats is for how many beats a job may go on before it looks for other shards that have something to remove.
 	reapBeats = 10
-	// reapParallel is how many shards have a slice on its way at once.
+	// reapLateMax is how much is made up for of a pause that was too long: timers are no more exact.
+	reapLateMax = time.Millisecond
+	// reapTogether slices, each of another slot, are on their way at once, in each of reapParallel shards.
+	reapTogether = 4
 	reapParallel = 8
 )
 
-// reaped is the response to a slice.
+// reaped is the response to a slice, or the sum of some.
 type reaped struct {
-	keys int
-	took time.Duration // to apply it here
+	slices, keys int
+	took         time.Duration // to apply it here
 }
 
 // String is what of it is the same on all replicas.
@@ -46,24 +50,26 @@ func (r reaped) String() string { return fmt.Sprint(r.keys) }
 func (m *shardMachine) reap(s *store.Store, ent *entry) reaped {
 	began := m.clock.Monotonic()
 	keys := s.Reap(ent.Slot, ent.Cutoff, ent.Limit)
-	return reaped{keys: keys, took: m.clock.Monotonic() - began}
+	return reaped{slices: 1, keys: keys, took: m.clock.Monotonic() - began}
 }
 
 // reap is the scheduler's job: it removes expired keys of the shards led here.
 func (s *scheduler) reap() {
 	cfg := &s.host.cfg.Reaping
-	began := s.host.cfg.Clock.Monotonic()
-	passed := min(began-s.reapBegan, reapBeats*cfg.Every)
-	s.reapBegan = began
-	budget := passed * time.Duration(cfg.Share) / 100
-	due := s.groupsDue()
-	for len(due) > 0 && budget > 0 && s.host.cfg.Clock.Monotonic()-began < reapBeats*cfg.Every && s.ctx.Err() == nil {
+	longest := reapBeats * cfg.Every
+	began, owed := time.Now(), time.Duration(0) // owed is the time of which the slices so far are the share
+	for due := s.groupsDue(); len(due) > 0 && time.Since(began) < longest; {
 		var more []*Group
-		for from := 0; from < len(due) && budget > 0; from += reapParallel {
-			some := due[from:min(from+reapParallel, len(due))]
+		for some := range slices.Chunk(due, reapParallel) {
+			owed = max(owed, time.Since(began)-reapLateMax)
 			took, left := s.reapSlices(some)
-			budget -= took
 			more = append(more, left...)
+			owed += min(took*100/time.Duration(cfg.Share), longest)
+			select {
+			case <-time.After(owed - time.Since(began)):
+			case <-s.ctx.Done():
+				return
+			}
 		}
 		due = more
 	}
@@ -86,12 +92,12 @@ func (s *scheduler) groupsDue() (due []*Group) {
 	return due
 }
 
-// reapSlices removes a slice of each group, and returns what that took, and the groups that go on.
+// reapSlices removes some slices of each group, and returns what that took, and the groups that go on.
 func (s *scheduler) reapSlices(groups []*Group) (took time.Duration, more []*Group) {
 	results := make([]reaped, len(groups))
 	var running sync.WaitGroup
 	for i, g := range groups {
-		running.Go(func() { results[i] = s.reapSlice(g) })
+		running.Go(func() { results[i] = s.reapGroup(g) })
 	}
 	running.Wait()
 	for i, r := range results {
@@ -99,7 +105,7 @@ func (s *scheduler) reapSlices(groups []*Group) (took time.Duration, more []*Gro
 			continue // nothing is left, or it could not be logged: the next beat, or the next leader, goes on
 		}
 		more = append(more, groups[i])
-		took += r.took + reapEntryCost
+		took += r.took + time.Duration(r.slices)*reapEntryCost
 		if perKey := r.took / time.Duration(r.keys); perKey > 0 {
 			want := min(max(int(reapSlice/perKey), reapLimitMin), s.host.cfg.Reaping.KeysMax)
 			s.reapLimit = (3*s.reapLimit + want + 2) / 4
@@ -108,19 +114,31 @@ func (s *scheduler) reapSlices(groups []*Group) (took time.Duration, more []*Gro
 	return took, more
 }
 
-func (s *scheduler) reapSlice(g *Group) reaped {
+func (s *scheduler) reapGroup(g *Group) reaped {
 	l, m, err := g.life()
 	if err != nil {
 		return reaped{}
 	}
-	now := m.now()
-	slot, _, due := m.store.Load().Due(now)
-	if !due {
-		return reaped{}
-	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.host.cfg.Timing.Election)
 	defer cancel()
-	return l.reap(ctx, slot, now, s.reapLimit)
+	return l.reapDue(ctx, m, reapTogether, s.reapLimit)
+}
+
+// reapDue removes at most limit expired keys of each of at most so many slots, all at once.
+func (l *life) reapDue(ctx context.Context, m *shardMachine, slots, limit int) (sum reaped) {
+	now := m.now()
+	due := m.store.Load().DueSlots(now, slots)
+	results := make([]reaped, len(due))
+	var running sync.WaitGroup
+	for i, slot := range due {
+		running.Go(func() { results[i] = l.reap(ctx, slot, now, limit) })
+	}
+	running.Wait()
+	sum.slices = len(due)
+	for _, r := range results {
+		sum.keys, sum.took = sum.keys+r.keys, sum.took+r.took
+	}
+	return sum
 }
 
 // reap removes at most limit keys of a slot that have expired by then.

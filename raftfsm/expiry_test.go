@@ -33,10 +33,18 @@ func TestReapingKeepsToItsShare(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Until(due) + 100*time.Millisecond)
+		synctest.Wait()
 		before := lead.host.ReapStats().Keys
 		const watched = 2 * time.Second
 		slots := uint64(watched * share / 100 / reapEntryCost) // 800
-		time.Sleep(watched)
+		for last, end := before, time.Now().Add(watched); time.Now().Before(end); time.Sleep(time.Millisecond) {
+			synctest.Wait()
+			removed := lead.host.ReapStats().Keys
+			if n := removed - last; n != 0 && (n < 2 || n > 4*reapTogether) {
+				t.Fatalf("%d keys went at once", n)
+			}
+			last = removed
+		}
 		lead.mustSet(1, "other", "v")
 		// A slot has one of the keys, seldom two or three.
 		if removed := lead.host.ReapStats().Keys - before; removed < slots/2 || removed > 2*slots {

@@ -52,8 +52,6 @@ type scheduler struct {
 	wasFull map[shard.NodeID]time.Duration
 	// reapLimit is how many keys a slice of expiry may remove to take about reapSlice. That job's goroutine only.
 	reapLimit int
-	// reapBegan is when that job began last, by the host's clock.
-	reapBegan time.Duration
 	// useRotated is when the latest window of counts ended, by the host's clock. That job's goroutine only.
 	useRotated time.Duration
 }
