@@ -96,7 +96,7 @@ MEMORY ?=
 bench-memory: build ## 4 million keys in the store, a node and Redis: memory, restarts, snapshots; ten minutes; MEMORY='-only store' adds flags
 	go run ./bench/memory -binary $(CURDIR)/ostraka $(MEMORY)
 
-bench-expiry: build ## what a million keys that expire in the same second do to the latency of others, two minutes
+bench-expiry: build ## what a million keys that expire in the same second do to the latency of others, seven minutes
 	go run ./bench/expiry -binary $(CURDIR)/ostraka
 
 OVERLOAD ?=

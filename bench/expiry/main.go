@@ -1,8 +1,9 @@
 // Command expiry measures how much a million keys that expire in the same second disturb everybody else: a cluster of three processes is
 // filled with them, an open loop of reads and writes of other keys runs for as long before that second as after it, and the percentiles of both
-// are printed side by side, with how long it took until the expired keys were gone.
+// are printed side by side. One stall of a shared machine decides a p99, so that is done in rounds, each with a cluster of its own. The last one waits until the
+// expired keys are gone.
 //
-//	make build && go run ./bench/expiry -binary ./ostraka
+//	make bench-expiry
 package main
 
 import (
@@ -30,6 +31,8 @@ type options struct {
 	window  time.Duration
 	life    time.Duration
 	shards  int
+	rounds  int
+	wait    time.Duration
 }
 
 func main() {
@@ -39,10 +42,15 @@ func main() {
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys that expire in the same second")
 	flag.Float64Var(&o.rate, "rate", 2000, "reads and writes a second of other keys, half of each")
 	flag.IntVar(&o.clients, "clients", 64, "callers")
-	flag.DurationVar(&o.window, "window", 15*time.Second, "how long to measure before the keys expire, and after")
-	flag.DurationVar(&o.life, "life", 60*time.Second, "from the first of the keys to when they expire: writing them, and the window before, must fit in")
+	flag.DurationVar(&o.window, "window", 5*time.Second, "how long to measure before the keys expire, and after")
+	flag.DurationVar(&o.life, "life", 35*time.Second, "from the first of the keys to when they expire: writing them, and the window before, must fit in")
 	flag.IntVar(&o.shards, "shards", 0, "shards; 0: the default")
+	flag.IntVar(&o.rounds, "rounds", 7, "how often all that is done")
+	flag.DurationVar(&o.wait, "wait", 5*time.Minute, "how long the last round waits for the keys to go; 0: not at all")
 	flag.Parse()
+	if o.rounds < 1 {
+		log.Fatal("-rounds must be at least 1")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, o); err != nil {
@@ -50,7 +58,28 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, o options) (failed error) {
+// round is the load before the keys expire, and right after.
+type round struct{ calm, stormy bench.Latency }
+
+func (r round) ratio() float64 { return float64(r.stormy.P99) / float64(max(r.calm.P99, 1)) }
+
+func run(ctx context.Context, o options) error {
+	rounds := make([]round, o.rounds)
+	for i := range rounds {
+		if err := rounds[i].measure(ctx, o, i == o.rounds-1); err != nil {
+			return err
+		}
+	}
+	fmt.Printf("\n%.0f calls a second; ms\n\n| p50 before | while they expire | p99 before | while they expire | |\n| --- | --- | --- | --- | --- |\n", o.rate)
+	ms := func(µs int64) float64 { return float64(µs) / 1000 }
+	for _, r := range rounds {
+		fmt.Printf("| %.2f | %.2f | %.2f | %.2f | %.2f × |\n", ms(r.calm.P50), ms(r.stormy.P50), ms(r.calm.P99), ms(r.stormy.P99), r.ratio())
+	}
+	fmt.Printf("\np99 is %.2f times what it was, in the median\n", bench.Median(rounds, round.ratio))
+	return nil
+}
+
+func (r *round) measure(ctx context.Context, o options, last bool) (failed error) {
 	dir, err := os.MkdirTemp("", "ostraka-expiry-")
 	if err != nil {
 		return err
@@ -93,32 +122,21 @@ func run(ctx context.Context, o options) (failed error) {
 		return err
 	}
 	load.WarmUp = 0
-	watched, cancel := context.WithCancel(ctx)
-	defer cancel()
-	gone := make(chan string, 1)
-	go func() { gone <- watch(watched, c, due, before) }()
 	stormy, err := bench.Run(ctx, load, target)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("\n%.0f calls a second, %d errors before and %d after; ms\n\n|  | p50 | p90 | p99 | p99.9 | most |\n| --- | --- | --- | --- | --- | --- |\n", o.rate, calm.Errors, stormy.Errors)
-	for _, row := range []struct {
-		name string
-		of   bench.Latency
-	}{{"before", calm.Latency}, {"while they expire", stormy.Latency}} {
-		ms := func(µs int64) float64 { return float64(µs) / 1000 }
-		fmt.Printf("| %s | %.2f | %.2f | %.2f | %.2f | %.2f |\n", row.name, ms(row.of.P50), ms(row.of.P90), ms(row.of.P99), ms(row.of.P999), ms(row.of.Max))
+	if calm.Errors+stormy.Errors > 0 {
+		return fmt.Errorf("%d calls failed before the keys expired, %d after", calm.Errors, stormy.Errors)
 	}
-	fmt.Printf("\np99 is %.2f times what it was; ", float64(stormy.Latency.P99)/float64(max(calm.Latency.P99, 1)))
-	select {
-	case said := <-gone:
-		fmt.Println(said)
-	case <-time.After(2 * time.Minute):
-		return errors.New("the expired keys don't go")
-	case <-ctx.Done():
-		return ctx.Err()
+	r.calm, r.stormy = calm.Latency, stormy.Latency
+	if !last || o.wait == 0 {
+		return nil
 	}
-	return nil
+	log.Print("waiting for the keys to go")
+	ctx, cancel := context.WithTimeout(ctx, o.wait)
+	defer cancel()
+	return awaitGone(ctx, c, due, before)
 }
 
 // fill writes keys that all expire at the same time.
@@ -186,20 +204,18 @@ func expiring(ctx context.Context, c *cluster.Cluster) (sum figures, err error) 
 	return sum, nil
 }
 
-// watch waits until no key with an expiry time is left, and says when that was.
-func watch(ctx context.Context, c *cluster.Cluster, due time.Time, before figures) string {
-	for {
+// awaitGone waits until no key with an expiry time is left, and says when that was.
+func awaitGone(ctx context.Context, c *cluster.Cluster, due time.Time, before figures) error {
+	for ; ; time.Sleep(time.Second) {
 		now, err := expiring(ctx, c)
 		if err != nil {
-			return err.Error()
+			return fmt.Errorf("waiting for the expired keys to go: %w", err)
 		}
 		if now.expiring == 0 {
 			removed, took := now.removed-before.removed, now.seconds-before.seconds
-			return fmt.Sprintf("all were gone %.1f s after they had expired; removing %.0f took leaders %.2f s, %.2f µs a key", time.Since(due).Seconds(),
+			fmt.Printf("all were gone %.0f s after they had expired; removing %.0f took leaders %.2f s, %.2f µs a key\n", time.Since(due).Seconds(),
 				removed, took, 1e6*took/removed)
-		}
-		if until(ctx, time.Now().Add(500*time.Millisecond)) != nil {
-			return "interrupted"
+			return nil
 		}
 	}
 }
