@@ -506,7 +506,7 @@ func TestStaleReadsAreSpreadAndNeedNoLeader(t *testing.T) {
 	f.mu.Lock()
 	f.put("k", []byte("v"), 0)
 	f.mu.Unlock()
-	for range 60 {
+	for range 3 * staleTurnReads {
 		if v, err := c.Get(t.Context(), []byte("k"), Stale()); err != nil || string(v.Value) != "v" {
 			t.Fatalf("get: %q, %v", v.Value, err)
 		}

@@ -55,7 +55,7 @@ func (r *shardRoute) learn(n *node) {
 
 // staleTurnReads is how many stale reads in a row go to one replica. Calls that are made together share a message then, and one caller alone
 // finds the node awake.
-const staleTurnReads = 16
+const staleTurnReads = 64
 
 // staleTurn says whose turn it is.
 func (r *shardRoute) staleTurn() int { return int(r.staleReads.Add(1) / staleTurnReads) }
