@@ -209,6 +209,7 @@ func (l *Log) setSpare(s *segment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.spare, l.noSpace = s, nil
+	l.tight.Store(false)
 	l.short.Store(false)
 	if l.wanted <= s.bytes {
 		l.wanted = 0

@@ -170,6 +170,8 @@ type Log struct {
 	starving int
 	// short: noSpace is set. For who asks without the lock.
 	short atomic.Bool
+	// tight: half of the tail is used, and there is no spare yet. The keeper may be about to find that there is no room for one.
+	tight atomic.Bool
 	// reserved is the size of the reserve. The keeper's, and before it runs the open's.
 	reserved int64
 	// noSpace is why the last attempt to make a spare failed, for want of room; nil: it didn't.

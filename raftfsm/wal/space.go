@@ -59,8 +59,8 @@ func (l *Log) noSpaceLocked() error {
 // was refused: it takes the place of what came before.
 func (r *Replica) Room(bytes int, more bool) error {
 	l := r.log
-	short := l.short.Load()
-	if !short && int64(bytes) <= l.cfg.SegmentBytes/countedPart {
+	ample := !l.short.Load() && !l.tight.Load()
+	if ample && int64(bytes) <= l.cfg.SegmentBytes/countedPart {
 		return nil
 	}
 	size := frameBytes + padded(bytes)
@@ -69,9 +69,9 @@ func (r *Replica) Room(bytes int, more bool) error {
 	if !more {
 		l.coming = slices.DeleteFunc(l.coming, func(a admission) bool { return a.replica == r })
 	}
-	if !short && int64(bytes) <= l.cfg.SegmentBytes/2 {
+	if ample && int64(bytes) <= l.cfg.SegmentBytes/2 {
 		l.letInLocked(r, size)
-		return nil // a segment of the usual size is at hand, or being made
+		return nil // a segment of the usual size is at hand, or half of the tail
 	}
 	starved := false
 	defer func() { l.starvedLocked(&starved, false) }()

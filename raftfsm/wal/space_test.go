@@ -566,3 +566,32 @@ func TestRemovedSegmentsMakeRoom(t *testing.T) {
 		must(t, l.Close())
 	})
 }
+
+// Entries come faster than the keeper finds out that the disk is full. They are refused all the same, and none waits for room in the middle of its append.
+func TestFullDiskIsFoundLate(t *testing.T) {
+	for _, bytes := range []int{500, 10 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			var full atomic.Bool
+			cfg := testConfig(t, disk.NewHooked(newMem(t), func(op disk.Op, _ string) error {
+				if op != disk.OpCreate || !full.Load() {
+					return nil
+				}
+				time.Sleep(100 * time.Millisecond)
+				return syscall.ENOSPC
+			}))
+			cfg.SegmentBytes = 64 << 10
+			l := open(t, cfg)
+			synctest.Wait()
+			full.Store(true)
+			freed := time.AfterFunc(time.Minute, func() { full.Store(false) })
+			r := l.Replica(victim)
+			for index := uint64(1); full.Load() && r.Room(bytes, true) == nil; index++ {
+				must(t, appendTo(r, one(index, 1, bytes)))
+			}
+			if !freed.Stop() {
+				t.Errorf("an entry of %d bytes has waited until there was room", bytes)
+			}
+			must(t, l.Close())
+		})
+	}
+}

@@ -135,6 +135,9 @@ func (l *Log) placeLocked(r *Replica, f *frame) position {
 // advanceLocked counts size bytes more in the open chunk.
 func (l *Log) advanceLocked(s *segment, size int) {
 	s.end += int64(size)
+	if l.spare == nil && s.end > s.bytes/2 {
+		l.tight.Store(true)
+	}
 	l.pending += size
 	l.appended += Sequence(size)
 	l.open.end = l.appended
