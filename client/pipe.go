@@ -96,11 +96,11 @@ func (s *pipe) enqueue(calls []*pipelineCall) (own *ostrakapb.PipelineFrame, que
 	return nil, true, nil
 }
 
-// loneLocked tells whether the one call in the queue seems to be of the only caller: the latest message was a single call too, and all is answered. That caller sends it,
+// loneLocked tells whether the one call in the queue seems to be of the only caller: the latest message was a single call too, all is answered, and nobody was woken with it. That caller sends it,
 // and spares the wake of a thread. Flow control can't keep it past its deadline: the node has read all that was sent, so gRPC holds nothing of this stream, and takes a
 // message of any size at once. That nobody waits would not show as much, since callers may have given up.
 func (s *pipe) loneLocked() bool {
-	return len(s.queue) == 1 && s.waiting.count == 0 && s.heard && s.latest == s.number && s.answered == s.number
+	return len(s.queue) == 1 && s.waiting.count == 0 && s.heard && s.latest == s.number && s.answered == s.number && !s.join.wave.rolls()
 }
 
 func signal(token chan struct{}) {

@@ -375,10 +375,18 @@ func TestALoneCallerSends(t *testing.T) {
 	j.answer(1)
 	call("all is answered", true)
 	call("another waits", false)
-	j.answer(2, 3)
+	j.answer(2)
+	j.answer(3)
 	s.abandon(call("all is answered again", true))
 	call("one has given up, and gRPC may still hold its message", false)
 	j.answer(5)
+
+	first, second := call("the node has read that too", true), call("another waits", false)
+	j.answer(6, 7)
+	s.wait(t.Context(), first)
+	call("one that was woken with it is about to call", false)
+	s.wait(t.Context(), second)
+	j.answer(8)
 
 	s.stream = new(brokenStream)
 	c := j.call(true, 1)[0]
