@@ -39,8 +39,9 @@ const (
 
 // reaped is the response to a slice, or the sum of some.
 type reaped struct {
-	slices, keys int
-	took         time.Duration // to apply it here
+	slices int // of a sum
+	keys   int
+	took   time.Duration // to apply it here
 }
 
 // String is what of it is the same on all replicas.
@@ -50,7 +51,7 @@ func (r reaped) String() string { return fmt.Sprint(r.keys) }
 func (m *shardMachine) reap(s *store.Store, ent *entry) reaped {
 	began := m.clock.Monotonic()
 	keys := s.Reap(ent.Slot, ent.Cutoff, ent.Limit)
-	return reaped{slices: 1, keys: keys, took: m.clock.Monotonic() - began}
+	return reaped{keys: keys, took: m.clock.Monotonic() - began}
 }
 
 // reap is the scheduler's job: it removes expired keys of the shards led here.
@@ -85,7 +86,7 @@ func (s *scheduler) groupsDue() (due []*Group) {
 		if _, err := l.leading(); err != nil {
 			continue
 		}
-		if _, _, any := m.store.Load().Due(m.now()); any {
+		if first, any := m.store.Load().NextExpiry(); any && first <= m.now() {
 			due = append(due, g)
 		}
 	}
