@@ -61,7 +61,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
 	loads := flag.String("loads", "writes,reads", "kinds of load: writes, reads, which are linearizable")
-	factors := flag.String("factors", "0.5,1,1.2,1.5,2,5,10", "multiples of the sustainable load to offer; that of which most is answered is the peak")
+	factors := flag.String("factors", "0.5,5,10", "multiples of the sustainable load to offer, beside 1, 1.2, 1.5 and 2; that of which most is answered is the peak")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each load is offered")
 	flag.IntVar(&o.shards, "shards", 3, "number of shards")
 	flag.IntVar(&o.clients, "clients", 4, "clients of the library, each with connections of its own")
@@ -233,7 +233,7 @@ func (o options) measureLoad(ctx context.Context, load string, clients []*client
 
 // offerAll fills in the stages, and the peak.
 func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) error {
-	factors := slices.Compact(slices.Sorted(slices.Values(o.factors)))
+	factors := slices.Compact(slices.Sorted(slices.Values(append([]float64{1, 1.2, 1.5, 2}, o.factors...)))) // where the peak may be
 	rounds := make([][]*Outcome, len(factors))
 	o.calmDown(ctx, l, calls) // from the search
 	for round := range o.rounds {
