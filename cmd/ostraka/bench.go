@@ -70,7 +70,7 @@ func (a *app) bench(ctx context.Context, c connection, cfg bench.Config, reads [
 	}
 	result, err := bench.Run(ctx, cfg, bench.ForClient(cl, reads...))
 	if a.progress {
-		fmt.Fprint(a.err, clearLine)
+		fmt.Fprint(unescaped(a.err), clearLine)
 	}
 	if result.Ops+result.Errors == 0 {
 		return err // not measured at all
@@ -100,7 +100,7 @@ func (a *app) showBench(p bench.Progress) {
 	if p.Total > 0 {
 		of = " of " + p.Total.String()
 	}
-	fmt.Fprintf(a.err, "%s%s %s%s: %.0f/s, %d done, %d failed", clearLine, p.Phase, p.Elapsed.Round(time.Second), of, p.OpsPerSecond, p.Ops, p.Errors)
+	fmt.Fprintf(unescaped(a.err), "%s%s %s%s: %.0f/s, %d done, %d failed", clearLine, p.Phase, p.Elapsed.Round(time.Second), of, p.OpsPerSecond, p.Ops, p.Errors)
 }
 
 func (a *app) printBench(r bench.Result) error {

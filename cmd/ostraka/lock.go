@@ -111,7 +111,7 @@ var passedOn = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR1, sys
 func (a *app) runWhile(interrupted context.Context, l lock, grace time.Duration, args []string) (code int, err error) {
 	terminal := a.terminal() != nil
 	child := exec.Command(args[0], args[1:]...)
-	child.Stdin, child.Stdout, child.Stderr = a.in, a.out, a.err
+	child.Stdin, child.Stdout, child.Stderr = a.in, unescaped(a.out), unescaped(a.err)
 	child.WaitDelay = time.Second // for what it leaves behind, where its output is no file
 	child.Env = append(os.Environ(), fmt.Sprintf("%s=%d", envLockToken, l.Token()))
 	child.SysProcAttr = dev.ChildAttributes()

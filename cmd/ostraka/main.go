@@ -29,8 +29,8 @@ func main() {
 	}
 	a := &app{
 		in:        os.Stdin,
-		out:       os.Stdout,
-		err:       os.Stderr,
+		out:       escapeIfTerminal(os.Stdout),
+		err:       escapeIfTerminal(os.Stderr),
 		lookupEnv: os.LookupEnv,
 		progress:  term.IsTerminal(int(os.Stderr.Fd())),
 		connect:   connect,
@@ -39,6 +39,7 @@ func main() {
 	ctx, stop := a.interruptible(context.Background())
 	code := a.run(ctx, os.Args[1:])
 	stop()
+	flushTerminal(a.out)
 	os.Exit(code)
 }
 

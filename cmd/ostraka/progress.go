@@ -20,7 +20,7 @@ func (a *app) newProgress(what string, bytes int64) *progress {
 		return &progress{}
 	}
 	return &progress{what: what, bar: progressbar.NewOptions64(bytes,
-		progressbar.OptionSetWriter(a.err),
+		progressbar.OptionSetWriter(unescaped(a.err)),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowBytes(true),
 		progressbar.OptionSetPredictTime(true),

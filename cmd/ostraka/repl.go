@@ -154,7 +154,7 @@ func (r *repl) converse(ctx context.Context, in *os.File) error {
 	t := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{keyboard{in}, out}, "ostraka> ")
+	}{keyboard{in}, unescaped(out)}, "ostraka> ")
 	history, err := openHistory(r.historyPath())
 	if err != nil {
 		r.app.say("ostraka: history is not kept: %s", err)
@@ -228,6 +228,8 @@ func (w *tidyLines) Write(b []byte) (int, error) {
 	}
 	return w.Writer.Write(b)
 }
+
+func (w *tidyLines) Unwrap() io.Writer { return w.Writer }
 
 func (w *tidyLines) end() {
 	if w.begun {

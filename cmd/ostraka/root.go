@@ -181,7 +181,7 @@ func wantsValue(root *cobra.Command, command, arg string) bool {
 	return flag != nil && flag.NoOptDefVal == ""
 }
 
-// say prints a line for people to stderr.
+// say prints a line for people to stderr. It is escaped even in a file: logs are read at terminals too.
 func (a *app) say(format string, args ...any) {
-	fmt.Fprintf(a.err, format+"\n", args...)
+	a.err.Write(appendEscaped(nil, fmt.Appendf(nil, format+"\n", args...)))
 }
