@@ -40,3 +40,7 @@ func ServerOptions() []grpc.ServerOption {
 		experimental.BufferPool(Buffers),
 	}
 }
+
+// ClusterIDKey is the gRPC metadata key under which a caller of KV may name the cluster that it expects. A node of
+// another cluster refuses the call with REASON_WRONG_CLUSTER.
+const ClusterIDKey = "ostraka-cluster-id"

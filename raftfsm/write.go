@@ -18,6 +18,8 @@ type Write struct {
 	To Receiver
 	// Number is the submitter's own, to tell its writes apart.
 	Number uint64
+	// Received is when the request arrived, for the submitter's metrics.
+	Received time.Time
 
 	// Result or Err is how it ended; errors are those of Group.Write.
 	Result store.Result
