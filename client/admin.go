@@ -24,7 +24,7 @@ func NewAdmin(endpoints []string, opts ...Option) (*Admin, error) {
 	if err != nil {
 		return nil, err
 	}
-	if endpoints, err = cleanEndpoints(endpoints); err != nil {
+	if endpoints, err = cfg.parseEndpoints(endpoints); err != nil {
 		return nil, err
 	}
 	return &Admin{cfg: cfg, endpoints: endpoints, pool: newPool(&cfg)}, nil

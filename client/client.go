@@ -51,7 +51,7 @@ func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, erro
 	if err != nil {
 		return nil, err
 	}
-	if endpoints, err = cleanEndpoints(endpoints); err != nil {
+	if endpoints, err = cfg.parseEndpoints(endpoints); err != nil {
 		return nil, err
 	}
 	c := &Client{

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/stats"
 
@@ -127,6 +127,7 @@ func (n *node) passedOver() bool {
 // pool holds the nodes by address. A node outlives map changes as long as its address is in use, so that a
 // new map costs no connections.
 type pool struct {
+	dialer  func(context.Context, string) (net.Conn, error) // nil: TCP
 	options []grpc.DialOption
 	// header and beat are for the nodes' pipelines. Without a header there must be no calls over them.
 	header func() *ostrakapb.Header
@@ -142,10 +143,8 @@ type pool struct {
 }
 
 func newPool(cfg *config) *pool {
-	options := append(ostrakapb.DialOptions(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+	options := []grpc.DialOption{
 		grpc.WithStatsHandler(sendWatch{}),
-		grpc.WithDisableServiceConfig(),
 		grpc.WithDisableRetry(), // gRPC's own transparent retries stay: they resend only what nobody saw
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageBytesMax), grpc.MaxCallSendMsgSize(messageBytesMax)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
@@ -153,11 +152,8 @@ func newPool(cfg *config) *pool {
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMax},
 			MinConnectTimeout: connectTimeout,
 		}),
-	)
-	if cfg.dialer != nil {
-		options = append(options, grpc.WithContextDialer(cfg.dialer))
 	}
-	return &pool{options: options, nodes: make(map[string]*node),
+	return &pool{dialer: cfg.dialer, options: options, nodes: make(map[string]*node),
 		beat: min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}
 }
 
@@ -171,7 +167,7 @@ func (p *pool) node(address string) (*node, error) {
 	if p.closed {
 		return nil, ErrClosed
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, p.options...)
+	conn, err := ostrakapb.Dial(address, p.dialer, p.options...)
 	if err != nil {
 		return nil, &InvalidError{Field: "address " + address, Message: err.Error()}
 	}

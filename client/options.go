@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"log/slog"
 	"net"
 	"slices"
@@ -100,23 +99,4 @@ func newConfig(opts []Option) (config, error) {
 		return config{}, &InvalidError{Field: "retry budget", Message: "must be positive"}
 	}
 	return cfg, nil
-}
-
-// cleanEndpoints drops repetitions and refuses an empty list or name.
-func cleanEndpoints(endpoints []string) ([]string, error) {
-	var clean []string
-	seen := make(map[string]bool, len(endpoints))
-	for _, e := range endpoints {
-		if e == "" {
-			return nil, &InvalidError{Field: "endpoints", Message: "an endpoint is empty"}
-		}
-		if !seen[e] {
-			seen[e] = true
-			clean = append(clean, e)
-		}
-	}
-	if len(clean) == 0 {
-		return nil, errors.Join(ErrNoEndpoint, &InvalidError{Field: "endpoints", Message: "none given"})
-	}
-	return clean, nil
 }
