@@ -17,7 +17,7 @@ func (s *Store) Apply(slot uint16, op *Op) (result Result) {
 // ApplyInto is Apply for who has a place for the result, which is zero. A structure that was just filled in field by field can't be copied
 // until those writes have reached the cache, so nothing on this path returns one.
 func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
-	if op.Kind == OpBatch {
+	if op.Kind.Has(Compound) {
 		*result = s.applyBatch(slot, op.Batch)
 		return
 	}
@@ -38,8 +38,8 @@ func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 		current = &held
 	}
 	result.describe(op, current)
-	var o outcome
-	result.Status = o.workOut(op, current, s.time, valueBytesMax, s.digits[:0])
+	o := evaluate(op, current, s.time, valueBytesMax, s.digits[:0])
+	result.Status = o.status
 	switch o.effect {
 	case effectNone:
 		return
@@ -139,7 +139,7 @@ func (r *Result) describe(op *Op, current *record) {
 		return
 	}
 	r.Version, r.Existed, r.PreviousVersion = current.version, true, current.version
-	if op.returnsValue() {
+	if op.ReturnsValue() {
 		r.HasPrevious, r.Previous = true, current.value
 		if current.large == 0 { // large values are never modified
 			r.Previous = bytes.Clone(current.value)

@@ -50,9 +50,14 @@ func (b *Batch) Keys(fn func(key []byte) bool) {
 			return
 		}
 	}
-	for _, ops := range [][]Op{b.Then, b.Else} {
+	b.Ops(func(op *Op) bool { return fn(op.Key) })
+}
+
+// Ops calls fn for the ops of Then and then of Else, until it returns false.
+func (b *Batch) Ops(fn func(op *Op) bool) {
+	for _, ops := range [...][]Op{b.Then, b.Else} {
 		for i := range ops {
-			if !fn(ops[i].Key) {
+			if !fn(&ops[i]) {
 				return
 			}
 		}
@@ -70,15 +75,13 @@ func (b *Batch) Bytes() (sum int) {
 	for i := range b.If {
 		sum += len(b.If[i].Key) + len(b.If[i].Value)
 	}
-	for _, ops := range [][]Op{b.Then, b.Else} {
-		for i := range ops {
-			sum += len(ops[i].Key) + len(ops[i].Value) + len(ops[i].Old) + len(ops[i].Lease)
-		}
+	for op := range b.Ops {
+		sum += len(op.Key) + len(op.Value) + len(op.Old) + len(op.Lease)
 	}
 	return sum
 }
 
-// validate is Op.Validate for an OpBatch. What an older build could not know outranks what is wrong with the rest.
+// validate is Op.Validate for an OpBatch. ErrOpUnknown takes precedence over other errors: it stops a replica.
 func (b *Batch) validate() error {
 	if b == nil {
 		return ErrOpUnknown
@@ -91,16 +94,11 @@ func (b *Batch) validate() error {
 			invalid = ErrOpInvalid
 		}
 	}
-	for _, ops := range [][]Op{b.Then, b.Else} {
-		for i := range ops {
-			switch err := ops[i].validate(); {
-			case errors.Is(err, ErrOpUnknown):
-				return err
-			case err != nil:
-				invalid = err
-			case ops[i].Condition == CondAlone: // only the table knows whether it is, and the batch may have attached more
-				invalid = ErrOpInvalid
-			}
+	for op := range b.Ops {
+		if err := op.validate(InBatch); errors.Is(err, ErrOpUnknown) {
+			return err
+		} else if err != nil {
+			invalid = err
 		}
 	}
 	if n := b.Len(); n == 0 || n > BatchOpsMax || b.ResultBytesMax < 0 {
@@ -128,7 +126,7 @@ type batchKey struct {
 	checksum, heldChecksum uint64
 }
 
-// current is the key for workOut; nil: it does not exist.
+// current is the key for evaluate; nil: it does not exist.
 func (k *batchKey) current() *record {
 	if !k.exists {
 		return nil
@@ -191,7 +189,7 @@ func (s *Store) applyBatch(slot uint16, b *Batch) Result {
 	did.Results = make([]Result, len(ops))
 	for i := range ops {
 		r := &did.Results[i]
-		if *r = w.do(&ops[i], b.ResultBytesMax); r.Status != StatusOK && !ops[i].mayMiss(r.Status) {
+		if *r = w.do(&ops[i], b.ResultBytesMax); ops[i].abortsBatch(r.Status) {
 			did.Failed, did.Results = i, did.Results[i:i+1]
 			return Result{Status: r.Status, Batch: did}
 		}
@@ -203,14 +201,9 @@ func (s *Store) applyBatch(slot uint16, b *Batch) Result {
 	return Result{Status: StatusOK, Version: s.version, Batch: did}
 }
 
-// mayMiss: that there is no such key is an answer to a read, and as good as done to a delete.
-func (op *Op) mayMiss(status Status) bool {
-	return status == StatusNotFound && (op.Kind == OpGet || op.Kind == OpDelete)
-}
-
-// keepsValue: the key's value, or what it begins with, is the one that it had.
-func (op *Op) keepsValue() bool {
-	return op.Kind == OpAppend || op.Kind == OpExpire || op.Kind == OpPersist || op.Kind == OpTouch
+// abortsBatch reports whether an op that ended with status makes its whole batch fail.
+func (op *Op) abortsBatch(status Status) bool {
+	return status != StatusOK && (status != StatusNotFound || !op.Kind.Has(missingOK))
 }
 
 // at returns what the batch knows of a key.
@@ -247,19 +240,18 @@ func (w *batchWork) do(op *Op, resultBytesMax int) Result {
 	}
 	k := w.at(op.Key)
 	current := k.current()
-	if current != nil && op.returnsValue() {
+	if current != nil && op.ReturnsValue() {
 		if w.resultBytes += len(current.value); w.resultBytes > resultBytesMax {
 			return Result{Status: StatusAnswerFull}
 		}
 	}
-	var o outcome
-	result := Result{Status: o.workOut(op, current, s.time, valueBytesMax, nil)}
-	result.Number = o.number
+	o := evaluate(op, current, s.time, valueBytesMax, nil)
+	result := Result{Status: o.status, Number: o.number}
 	result.describe(op, current)
 	if o.effect == effectNone {
-		if op.Kind == OpGet && current != nil {
+		if !op.Kind.Has(Writes) && current != nil {
 			s.recency.noteRead(k.hash)
-			if current.lease != nil {
+			if op.Kind.Has(returnsTTL) && current.lease != nil {
 				result.Number = w.lifeLeft(current.lease)
 			}
 		}
@@ -269,7 +261,7 @@ func (w *batchWork) do(op *Op, resultBytesMax int) Result {
 		result.Status, result.Number = status, 0
 		return result
 	}
-	k.grown = k.grown && op.keepsValue()
+	k.grown = k.grown && op.Kind.Has(keepsValue)
 	w.become(k, &o)
 	if !s.limits.admit(s.stats, w.moreKeys, w.moreBytes) {
 		return Result{Status: StatusFull}

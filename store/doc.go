@@ -61,5 +61,6 @@
 // size, and when its page has become too empty; the store then changes the reference in all indexes. Where things lie depends on a
 // replica's own history and on its process's hash seed, and must show in nothing but MemoryStats.
 //
-// Start reading at op.go (what can be asked), outcome.go (what it does to a key), then batch.go, write.go (how it is done) and item.go.
+// Start reading at op.go (operations and results), command.go (the table that declares each operation) and eval.go
+// (what each does to a key), then batch.go, write.go and item.go.
 package store

@@ -1,50 +1,52 @@
 package store
 
-import "slices"
-
-// Grows reports whether an op could make the store take more memory, judged by what it holds at this moment: a key that was not
-// there, or a longer value. Versions, expiry times (16 bytes at most) and the digits of counters that exist don't count, and an op
-// whose condition does not hold takes nothing. It is for whoever has to refuse growth before an op is logged; writes that are on their way
-// already may change the answer. Of a batch every op counts, whatever its comparisons and conditions will come to: those before it
-// may make them true.
+// Grows predicts whether op would make the store use more memory, by adding a key or lengthening a value. It is for
+// admission control before an op is logged, so writes already in flight may make the prediction wrong.
+//
+// Versions, expiry times (16 bytes at most) and the digits of existing counters don't count, nor does an op whose
+// condition fails. In a batch every op counts, whatever the comparisons and conditions say now: earlier ops may make
+// them true. An unknown kind is assumed to grow.
 func (s *Store) Grows(slot uint16, op *Op) bool {
-	switch op.Kind {
-	case OpDelete, OpExpire, OpPersist, OpTouch, OpGet:
-		return false
-	case OpBatch:
-		grows := func(op Op) bool {
-			op.Condition = CondNone
-			return op.Kind == OpAppend && len(op.Value) > 0 || s.Grows(slot, &op)
+	if !op.Kind.Has(Compound) {
+		return s.grows(slot, op, op.Condition)
+	}
+	for inner := range op.Batch.Ops {
+		// An earlier op may have filled the space of an expired key that an append would otherwise reuse.
+		if inner.Kind.Has(Appends) && len(inner.Value) > 0 || s.grows(slot, inner, CondNone) {
+			return true
 		}
-		return slices.ContainsFunc(op.Batch.Then, grows) || slices.ContainsFunc(op.Batch.Else, grows)
-	case OpCompareAndSet:
-		return len(op.Value) > len(op.Old)
+	}
+	return false
+}
+
+func (s *Store) grows(slot uint16, op *Op, condition Condition) bool {
+	c := &commands[op.Kind]
+	if c.grows == nil {
+		return c.eval == nil
 	}
 	m, presence := s.Inspect(slot, op.Key)
-	switch op.Condition {
-	case CondAbsent:
-		if presence == Present {
-			return false
-		}
-	case CondExists:
-		if presence != Present {
-			return false
-		}
-	case CondVersion:
-		if version := m.Version; presence == Present && version != op.IfVersion || presence != Present && op.IfVersion != 0 {
-			return false
-		}
+	var current *record
+	if presence == Present {
+		current = &record{version: m.Version}
 	}
-	switch {
-	case presence == Absent:
-		return true
-	case op.Kind == OpIncrement:
-		return false
-	case op.Kind == OpAppend && presence == Present:
+	return condition.holds(current, op.IfVersion, nil) && c.grows(op, m, presence)
+}
+
+// The growth functions of the command table. An expired key keeps its space until it is reaped, and m describes it.
+
+func setGrows(op *Op, m Meta, p Presence) bool { return p == Absent || len(op.Value) > m.ValueBytes }
+
+func attachGrows(op *Op, m Meta, p Presence) bool {
+	return p == Absent || len(op.Value)+len(op.Lease) > m.ValueBytes+len(m.Lease)
+}
+
+func compareAndSetGrows(op *Op, _ Meta, _ Presence) bool { return len(op.Value) > len(op.Old) }
+
+func incrementGrows(_ *Op, _ Meta, p Presence) bool { return p == Absent }
+
+func appendGrows(op *Op, m Meta, p Presence) bool {
+	if p == Present {
 		return len(op.Value) > 0
 	}
-	if op.Kind == OpAttach {
-		return len(op.Value)+len(op.Lease) > m.ValueBytes+len(m.Lease)
-	}
-	return len(op.Value) > m.ValueBytes // of one that has expired too: its bytes are there until it is reaped
+	return setGrows(op, m, p)
 }

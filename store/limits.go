@@ -80,7 +80,8 @@ func (l Limits) Validate() error {
 		return fmt.Errorf("store: %s is %d, want 1..%d", LimitValueBytes, l.ValueBytesMax, valueBytesHardMax)
 	}
 	if l.KeysMax < 0 || l.KeysMax > keysHardMax || l.BytesMax < 0 || l.BytesMax > bytesHardMax {
-		return fmt.Errorf("store: at most %d keys and %d bytes, want up to %d and %d", l.KeysMax, l.BytesMax, keysHardMax, int64(bytesHardMax))
+		return fmt.Errorf("store: limits of %d keys and %d bytes are out of range, want at most %d and %d",
+			l.KeysMax, l.BytesMax, keysHardMax, int64(bytesHardMax))
 	}
 	return nil
 }
@@ -100,6 +101,12 @@ func (l Limits) CheckKey(key []byte) error {
 		return &LimitError{Limit: LimitKeyBytes, Got: len(key), Max: l.KeyBytesMax}
 	}
 	return nil
+}
+
+// CheckOp checks the sizes of an op's key, value and expected value, as CheckKey and CheckValue do. It does not look
+// into a Batch.
+func (l Limits) CheckOp(op *Op) error {
+	return cmp.Or(l.CheckKey(op.Key), l.CheckValue(op.Value), l.CheckValue(op.Old))
 }
 
 // CheckValue returns nil, or a *LimitError that is ErrValueTooLarge. An empty value is a value.

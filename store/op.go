@@ -26,7 +26,8 @@ func (t Time) after(ttl int64) Time {
 	return t + Time(ttl)
 }
 
-// OpKind says what an Op does. The numbers stand in log entries: they are never changed or reused.
+// OpKind says what an Op does. Each kind has a row in the command table (command.go). The numbers are stored in log
+// entries: they are never changed or reused.
 type OpKind uint8
 
 const (
@@ -97,26 +98,25 @@ var (
 // Validate checks what does not depend on limits or on the key's state. Apply answers StatusInvalid
 // where it fails; a server asks first, to refuse with a reason.
 func (op *Op) Validate() error {
-	switch op.Kind {
-	case OpBatch:
+	if op.Kind.Has(Compound) {
 		return op.Batch.validate()
-	case OpGet:
-		return ErrOpUnknown
 	}
-	return op.validate()
+	return op.validate(Standalone)
 }
 
-// validate is Validate for one op of a batch, too.
-func (op *Op) validate() error {
+// validate checks an op against its row of the command table. where is Standalone or InBatch.
+func (op *Op) validate(where Flags) error {
+	takes := func(a args) bool { return commands[op.Kind].args&a != 0 }
 	switch {
-	case op.Kind < OpSet || op.Kind > OpAttach && op.Kind != OpGet || op.Condition > CondVersion && op.Condition != CondAlone:
+	case !op.Kind.Has(where), op.Condition > CondVersion && op.Condition != CondAlone:
 		return ErrOpUnknown
-	case op.TTL < 0, op.KeepTTL && op.TTL != 0, op.Kind == OpExpire && op.TTL == 0:
+	case op.TTL < 0, op.TTL > 0 && !takes(takesTTL), op.TTL == 0 && takes(needsTTL),
+		op.KeepTTL && (op.TTL != 0 || !takes(takesKeepTTL)):
 		return ErrTTLInvalid
-	case op.TTL != 0 && op.Kind != OpSet && op.Kind != OpExpire, op.KeepTTL && op.Kind != OpSet:
-		return ErrTTLInvalid
-	case op.ValueBytesMax < 0, (op.Kind == OpAttach) != (len(op.Lease) > 0), len(op.Lease) > 0 && bytes.Equal(op.Lease, op.Key),
-		op.Condition == CondAlone && op.Kind != OpDelete:
+	case op.ValueBytesMax < 0,
+		takes(needsLease) != (len(op.Lease) > 0), len(op.Lease) > 0 && bytes.Equal(op.Lease, op.Key),
+		// CondAlone is checked against the store, which does not yet hold the keys that a batch attaches.
+		op.Condition == CondAlone && (where == InBatch || !takes(takesCondAlone)):
 		return ErrOpInvalid
 	}
 	return nil
@@ -155,11 +155,11 @@ var statusNames = [...]string{
 	StatusNotOwned:        "slot not owned",
 	StatusInvalid:         "invalid",
 	StatusFull:            "full",
-	StatusAnswerFull:      "answer full",
+	StatusAnswerFull:      "results too large",
 	StatusNoLease:         "no such lease",
-	StatusLeaseNested:     "lease of a lease",
-	StatusLeaseKeys:       "too many keys at the lease",
-	StatusLeaseBytes:      "too many bytes at the lease",
+	StatusLeaseNested:     "nested lease",
+	StatusLeaseKeys:       "too many keys attached to the lease",
+	StatusLeaseBytes:      "too many bytes attached to the lease",
 }
 
 func (s Status) String() string {
@@ -192,6 +192,3 @@ type Result struct {
 	// was written; the other fields above say nothing.
 	Batch *BatchResult
 }
-
-// returnsValue: the result carries the key's value as it was.
-func (op *Op) returnsValue() bool { return op.ReturnPrevious || op.Kind == OpGet }
