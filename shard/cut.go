@@ -130,7 +130,7 @@ func (c *cutter) cut() {
 			c.offer(&best, i, neediest)
 		}
 		if best.slots == 0 {
-			panic("shard: slots are left to move, but nobody may give or take them")
+			panic("shard: slots remain to be moved, but no shard can give or receive them")
 		}
 		c.apply(best)
 	}

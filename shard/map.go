@@ -160,7 +160,7 @@ func (m *Map) checkReplicas(s Shard, seen map[ReplicaID]ID) error {
 			return invalid("shard %d: replica %d: node %q is unknown", s.ID, r.ID, r.Node)
 		}
 		if slices.ContainsFunc(s.Replicas[:i], func(o Replica) bool { return o.Node == r.Node }) {
-			return invalid("shard %d: replica %d: node %q already holds one", s.ID, r.ID, r.Node)
+			return invalid("shard %d: replica %d: node %q already holds a replica of the shard", s.ID, r.ID, r.Node)
 		}
 		preferredVotes = preferredVotes || r.Voter && r.Node == s.Preferred
 	}
@@ -173,7 +173,7 @@ func (m *Map) checkReplicas(s Shard, seen map[ReplicaID]ID) error {
 // claim enters one shard's slots into the owner table.
 func (m *Map) claim(s Shard) error {
 	if s.ID == MetaGroup {
-		return invalid("shard: id is 0, the meta group's")
+		return invalid("shard: id is 0, which is reserved for the meta group")
 	}
 	for _, r := range s.Ranges {
 		if !r.valid() {
@@ -252,7 +252,7 @@ func (m *Map) WithNode(n Node) (*Map, error) {
 	i, known := slices.BinarySearchFunc(nodes, n.ID, func(o Node, id NodeID) int { return cmp.Compare(o.ID, id) })
 	switch {
 	case known && n.Incarnation < nodes[i].Incarnation:
-		return nil, fmt.Errorf("node %q: %w: %d is below %d", n.ID, ErrStaleIncarnation, n.Incarnation, nodes[i].Incarnation)
+		return nil, fmt.Errorf("node %q: %w: got %d, expected at least %d", n.ID, ErrStaleIncarnation, n.Incarnation, nodes[i].Incarnation)
 	case known:
 		nodes[i] = n
 	default:

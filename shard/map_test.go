@@ -140,7 +140,7 @@ func TestNewMapRefuses(t *testing.T) {
 			s[0].Replicas[0].Node = "n9"
 			return 1, n, s
 		}},
-		{"node \"n1\" already holds one", func(n []Node, s []Shard) (Epoch, []Node, []Shard) {
+		{"node \"n1\" already holds a replica", func(n []Node, s []Shard) (Epoch, []Node, []Shard) {
 			s[0].Replicas[0].Node = "n1"
 			return 1, n, s
 		}},

@@ -60,11 +60,11 @@ func (r Ring) Resize(shards []ID) (Ring, error) {
 	case len(ids) == 0 || len(ids) > SlotCount:
 		return nil, fmt.Errorf("%w: %d shards, not in 1..%d", ErrInvalidRing, len(ids), SlotCount)
 	case ids[0] == MetaGroup:
-		return nil, fmt.Errorf("%w: shard id 0 is the meta group's", ErrInvalidRing)
+		return nil, fmt.Errorf("%w: shard id 0 is reserved for the meta group", ErrInvalidRing)
 	}
 	for i := 1; i < len(ids); i++ {
 		if ids[i] == ids[i-1] {
-			return nil, fmt.Errorf("%w: shard %d is named twice", ErrInvalidRing, ids[i])
+			return nil, fmt.Errorf("%w: shard %d is listed twice", ErrInvalidRing, ids[i])
 		}
 	}
 	arcs, err := r.arcs()

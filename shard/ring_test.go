@@ -288,7 +288,7 @@ func TestResizeRefuses(t *testing.T) {
 	}{
 		{"0 shards", good, nil},
 		{"meta group", good, []ID{0, 1}},
-		{"shard 2 is named twice", good, []ID{2, 1, 2}},
+		{"shard 2 is listed twice", good, []ID{2, 1, 2}},
 		{"slot 8192 has no owner", good[:1], []ID{1}},
 		{"slot 0 is owned twice or not at all", good[1:], []ID{1}},
 		{"slot 8191 is owned twice", Ring{good[0], {2, []Range{{8191, SlotCount}}}}, []ID{1}},

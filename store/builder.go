@@ -50,23 +50,23 @@ func (b *Builder) Put(slot uint16, item Item) error {
 	t := b.store.tables.of(slot)
 	switch {
 	case t == nil:
-		return fmt.Errorf("%w: its slot %d is not owned", ErrItemInvalid, slot)
+		return fmt.Errorf("%w: slot %d is not owned", ErrItemInvalid, slot)
 	case item.Version == 0:
 		return fmt.Errorf("%w: no version", ErrItemInvalid)
 	case item.ExpiresAt < 0:
-		return fmt.Errorf("%w: expires at %d", ErrItemInvalid, item.ExpiresAt)
+		return fmt.Errorf("%w: negative expiry time %d", ErrItemInvalid, item.ExpiresAt)
 	case len(item.Lease) > 0 && (len(item.Lease) > LeaseNameBytesMax || item.ExpiresAt != 0 || bytes.Equal(item.Lease, item.Key)):
-		return fmt.Errorf("%w: with a lease of %d bytes, and expires at %d", ErrItemInvalid, len(item.Lease), item.ExpiresAt)
+		return fmt.Errorf("%w: invalid lease (name of %d bytes, expiry time %d)", ErrItemInvalid, len(item.Lease), item.ExpiresAt)
 	}
 	if !(Limits{}).admit(b.store.stats, 1, int64(len(item.Key)+len(item.Value)+len(item.Lease))) {
-		return fmt.Errorf("%w: more than a store can hold", ErrItemInvalid)
+		return fmt.Errorf("%w: store capacity exceeded", ErrItemInvalid)
 	}
 	hash := b.store.index.Hash(item.Key)
 	if slot != b.slot || t.keys.Count() > 0 || (len(b.refs) > 0 && bytes.Compare(item.Key, b.last) <= 0) {
 		b.flush()
 	}
 	if t.keys.Count() > 0 && b.store.index.Find(&t.keys, hash, item.Key) != 0 {
-		return fmt.Errorf("%w: key occurs twice", ErrItemInvalid)
+		return fmt.Errorf("%w: duplicate key", ErrItemInvalid)
 	}
 	b.highest = max(b.highest, item.Version)
 	var r record // field by field: a literal is put together elsewhere, and copied
@@ -109,7 +109,7 @@ func (s *Store) load(t *table, r *record) arena.Ref {
 // item's version is refused with ErrItemInvalid: versions would repeat.
 func (b *Builder) Finish(version Version, time Time) (*Store, error) {
 	if version < b.highest {
-		return nil, fmt.Errorf("%w: version %d, past the store's %d", ErrItemInvalid, b.highest, version)
+		return nil, fmt.Errorf("%w: version %d is above the store's version %d", ErrItemInvalid, b.highest, version)
 	}
 	b.flush()
 	s := b.store

@@ -62,7 +62,7 @@ type Change struct {
 }
 
 // ErrCompacted: the history does not reach back that far.
-var ErrCompacted = errors.New("store: the changes asked for are not held any more")
+var ErrCompacted = errors.New("store: the requested changes have been compacted")
 
 // History is the latest changes of a store, a bounded number of bytes of them, for those who follow the store.
 //

@@ -193,7 +193,7 @@ func (s *Store) checkLeases() error {
 				}
 				known = slices.Clone(r.lease)
 				if lease, ok := s.leaseLocked(t, known); !ok || lease.lease != nil {
-					err = fmt.Errorf("%w: attached to %q, which is missing or attached itself", ErrItemInvalid, known)
+					err = fmt.Errorf("%w: lease %q is missing or is attached to another lease", ErrItemInvalid, known)
 					return false
 				}
 			}

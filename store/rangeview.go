@@ -11,7 +11,7 @@ import (
 )
 
 // ErrTooManyViews: RangeViewsMax are open.
-var ErrTooManyViews = errors.New("store: too many views of ranges are open")
+var ErrTooManyViews = errors.New("store: too many range snapshots are open")
 
 const (
 	// RangeViewsMax bounds the views of ranges of one store: each may cost the writer a copy of what it overwrites.

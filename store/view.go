@@ -13,12 +13,12 @@ var (
 	ErrViewClosed = errors.New("store: view is closed")
 	// ErrViewBroken is a read of a view that had to give way: keeping what was overwritten since the freeze took all the memory
 	// that references reach. Its reader begins again with a new one.
-	ErrViewBroken = errors.New("store: view was given up for room")
+	ErrViewBroken = errors.New("store: view was aborted to free memory")
 	// ErrDamaged: what lies in memory is not what was written there.
-	ErrDamaged = errors.New("store: what is in memory does not match its checksum")
+	ErrDamaged = errors.New("store: in-memory data does not match its checksum")
 	// ErrSlotNotInView is a read of a slot that the store did not own when it was frozen, or that was
 	// read already.
-	ErrSlotNotInView = errors.New("store: slot is not in the view, or was read already")
+	ErrSlotNotInView = errors.New("store: slot is not in the view, or was already read")
 )
 
 // Item is one key as snapshots carry it.
