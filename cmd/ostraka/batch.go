@@ -50,8 +50,7 @@ done; the error names it. If comparisons don't hold and there is no "else", noth
 		Example: `  ostraka batch -f - <<'END'
   {"then": [{"op": "incr", "key": "{acme}a", "by": -30}, {"op": "incr", "key": "{acme}b", "by": 30}]}
   END
-  ostraka batch -f pay.json --json
-  echo '{"if": [{"key": "leader", "value": "me"}], "then": [{"op": "expire", "key": "leader", "ttl_ms": 10000}]}' | ostraka batch -f -`,
+  ostraka batch -f pay.json --json`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "`file` with the batch; -: stdin")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,11 +17,17 @@ import (
 // bootstrapTimeout is longer than that of other commands: all nodes take part and write to their disks.
 const bootstrapTimeout = 30 * time.Second
 
+// The most shards and replicas per shard that a cluster can have.
+const (
+	shardsMax   = 256
+	replicasMax = 7
+)
+
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
-		Short:   "Make a cluster, and look at one",
-		Example: "  ostraka cluster bootstrap --nodes n1=10.0.0.1:7400,n2=10.0.0.2:7400,n3=10.0.0.3:7400\n  ostraka cluster status",
+		Short:   "Create, inspect and maintain a cluster",
+		Example: "  ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400\n  ostraka cluster status",
 		Args:    noSuchCommand,
 		RunE:    help,
 	}
@@ -35,23 +42,28 @@ func (a *app) bootstrapCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "bootstrap --nodes ID=HOST:PORT,…",
-		Short: "Make a cluster of blank nodes",
-		Long: `Makes one cluster of nodes that run and belong to none yet. Addresses are those under which the nodes reach each
-other. It is refused if a node already belongs to a cluster, and safe to repeat with the same arguments: what was begun
-is finished, what is done is confirmed.`,
-		Example: `  ostraka cluster bootstrap --nodes n1=10.0.0.1:7400,n2=10.0.0.2:7400,n3=10.0.0.3:7400
+		Short: "Create a cluster from new nodes",
+		Long: `Creates a cluster from running nodes that do not belong to one yet. Give the addresses at which the nodes
+reach each other. It is refused if a node belongs to another cluster. Repeating it with the same arguments is safe: it
+finishes an interrupted bootstrap, or confirms a complete one.`,
+		Example: `  ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400
   ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400 --zones n1=east,n2=west,n3=north --shards 16`,
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&nodes, "nodes", nil, "`id=host:port` of each node, comma-separated")
-	flags.StringSliceVar(&zones, "zones", nil, "`id=zone` of nodes, so that copies are spread over zones")
-	flags.IntVar(&spec.Shards, "shards", 0, "shards to cut the keys into, 1 to 256, for good; 0: as few as give each node equally much, 1 for three nodes")
-	flags.IntVar(&spec.Replicas, "replicas", 0, "copies of each shard, 1 to 7; 0: 3, or the number of nodes where that is less")
-	flags.DurationVar(&timeout, "timeout", bootstrapTimeout, "longest wait for all nodes")
+	flags.StringSliceVar(&zones, "zones", nil, "`id=zone` of each node, to spread replicas over zones")
+	flags.IntVar(&spec.Shards, "shards", 0, "number of shards, 1 to 256; cannot be changed later "+
+		"(default the fewest that load all nodes equally: 1 for three nodes)")
+	flags.IntVar(&spec.Replicas, "replicas", 0,
+		"replicas of each shard, 1 to 7 (default 3, or the number of nodes if that is less)")
+	flags.DurationVar(&timeout, "timeout", bootstrapTimeout, "how long to wait for all nodes")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var err error
+		err := cmp.Or(inRange("shards", spec.Shards, 0, shardsMax), inRange("replicas", spec.Replicas, 0, replicasMax))
+		if err != nil {
+			return err
+		}
 		if spec.Nodes, err = nodeSpecs(nodes, zones); err != nil {
 			return err
 		}
@@ -65,14 +77,14 @@ is finished, what is done is confirmed.`,
 // nodeSpecs reads "n1=host:port" and "n1=zone".
 func nodeSpecs(nodes, zones []string) ([]client.NodeSpec, error) {
 	if len(nodes) == 0 {
-		return nil, usagef("--nodes n1=HOST:PORT,… names the nodes of the cluster")
+		return nil, usagef("--nodes n1=HOST:PORT,… is required")
 	}
 	at := make(map[string]int)
 	var specs []client.NodeSpec
 	for _, text := range nodes {
-		id, address, ok := strings.Cut(text, "=")
+		id, address, ok := strings.Cut(strings.TrimSpace(text), "=")
 		if !ok || id == "" || address == "" {
-			return nil, usagef("--nodes %q: want id=host:port", text)
+			return nil, usagef("--nodes %q: expected id=host:port", text)
 		}
 		if _, twice := at[id]; twice {
 			return nil, usagef("--nodes names %s twice", id)
@@ -81,11 +93,11 @@ func nodeSpecs(nodes, zones []string) ([]client.NodeSpec, error) {
 		specs = append(specs, client.NodeSpec{ID: id, Address: address})
 	}
 	for _, text := range zones {
-		id, zone, ok := strings.Cut(text, "=")
+		id, zone, ok := strings.Cut(strings.TrimSpace(text), "=")
 		i, known := at[id]
 		switch {
 		case !ok:
-			return nil, usagef("--zones %q: want id=zone", text)
+			return nil, usagef("--zones %q: expected id=zone", text)
 		case !known:
 			return nil, usagef("--zones names %s, which is not among --nodes", id)
 		}
@@ -110,31 +122,27 @@ func (a *app) bootstrap(ctx context.Context, spec client.BootstrapSpec, asJSON b
 		return err
 	case asJSON:
 		return a.printJSON(made)
-	case made.Already:
-		return a.print(fmt.Sprintf("cluster %s was made before: %s, %s, %s each", made.ClusterID, counted(len(spec.Nodes), "node"), counted(made.Shards, "shard"), counted(made.Replicas, "replica")))
 	}
-	return a.print(fmt.Sprintf("cluster %s: %s, %s, %s each", made.ClusterID, counted(len(spec.Nodes), "node"), counted(made.Shards, "shard"), counted(made.Replicas, "replica")))
-}
-
-// counted is "1 shard" or "3 shards".
-func counted(n int, what string) string {
-	if n != 1 {
-		what += "s"
+	existing := ""
+	if made.Already {
+		existing = " already exists"
 	}
-	return fmt.Sprint(n, " ", what)
+	return a.print(fmt.Sprintf("cluster %s%s: %s, %s, %s each", made.ClusterID, existing,
+		counted(len(spec.Nodes), "node"), counted(made.Shards, "shard"), counted(made.Replicas, "replica")))
 }
 
 func (a *app) statusCommand() *cobra.Command {
 	var c connection
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use:     "status",
-		Short:   "Show nodes and shards",
-		Long:    "Any node answers, a blank one only for itself. Keys and bytes of a shard are its leader's account.",
+		Use:   "status",
+		Short: "Show nodes and shards",
+		Long: `Shows the state of all nodes and shards. Any node can answer, but one that is not yet in a cluster knows only
+itself. A shard's keys and bytes are as its leader counts them.`,
 		Example: "  ostraka cluster status\n  ostraka cluster status --json | jq '.shards[] | select(.leader == \"\")'",
 		Args:    cobra.NoArgs,
 	}
-	c.flags(cmd, "the answer")
+	c.flags(cmd, "the response")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, admin, end, err := c.admin(cmd.Context())
@@ -173,24 +181,24 @@ func (a *app) printStatus(s *client.Status) error {
 	}
 	for _, n := range s.Nodes {
 		if n.MetaReplica != "" && n.MetaReplica != "ok" {
-			fmt.Fprintf(t, "\nthe cluster's own state on %s is %s\n", n.ID, n.MetaReplica)
+			fmt.Fprintf(t, "\nthe meta group's replica on %s is %s\n", n.ID, n.MetaReplica)
 		}
 		if n.Sync != "" && n.Sync != "always" {
-			fmt.Fprintf(t, "\nWARNING: %s runs with --sync %s: a power cut can lose writes that were acknowledged\n", n.ID, n.Sync)
+			fmt.Fprintf(t, "\nWARNING: %s runs with --sync %s: a power failure can lose acknowledged writes\n", n.ID, n.Sync)
 		}
 	}
 	for _, n := range s.Nodes {
 		if n.MemoryOver {
-			fmt.Fprintf(t, "\nWARNING: %s is over its memory limit: its shards refuse writes that would take more\n", n.ID)
+			fmt.Fprintf(t, "\nWARNING: %s is over its memory limit: its shards refuse writes that need more memory\n", n.ID)
 		}
 	}
 	switch next := nextLevel(s); {
 	case s.ClusterID == "":
-		fmt.Fprintln(t, "\nno cluster yet: `ostraka cluster bootstrap --nodes ID=HOST:PORT,…` makes one")
+		fmt.Fprintln(t, "\nno cluster yet: `ostraka cluster bootstrap --nodes ID=HOST:PORT,…` creates one")
 	case len(s.Shards) == 0 && slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State == "starting" }):
-		fmt.Fprintln(t, "\nnothing is served yet: a node that starts reads its log first")
+		fmt.Fprintln(t, "\nnot serving yet: the node is starting and replays its log first")
 	case len(s.Shards) == 0:
-		fmt.Fprintln(t, "\nnothing is served yet; if a bootstrap was cut off, the same `ostraka cluster bootstrap` finishes it")
+		fmt.Fprintln(t, "\nnot serving yet: if `ostraka cluster bootstrap` was interrupted, run it again")
 	case next > s.FormatLevel:
 		fmt.Fprintf(t, "\nall nodes support format level %d, the cluster is at %d: `ostraka cluster upgrade`\n", next, s.FormatLevel)
 	}

@@ -59,7 +59,7 @@ func TestKeyCommands(t *testing.T) {
 		{args: "set a 2 --return-previous --json", out: `{"version":3,"previous":{"value":"1","version":1}}` + "\n"},
 		{args: "set b 2 --return-previous", out: ""},
 		{args: "set b 2", fail: &client.ConditionError{Version: 7}, code: exitConditionUnmet, errOut: "condition not met: the key has version 7"},
-		{args: "set b 2", fail: client.ErrOutcomeUnknown, code: exitOutcomeUnknown, errOut: "may have been done"},
+		{args: "set b 2", fail: client.ErrOutcomeUnknown, code: exitOutcomeUnknown, errOut: "may have been applied"},
 		{args: "set b 2", fail: &client.LimitError{Limit: "value_bytes_max", Max: 1, Got: 2}, code: exitError, errOut: "over the limit value_bytes_max: 2, at most 1 allowed"},
 		{args: "set b 2 --if-absent --if-version 3", code: exitUsage, errOut: "none of the others can be"},
 		{args: "set b 2 --ttl soon", code: exitUsage, errOut: "invalid argument"},
@@ -136,7 +136,7 @@ func TestKeyCommands(t *testing.T) {
 		{args: "server --log-format xml", code: exitUsage, errOut: "--log-format is text or json"},
 		{args: "server", code: exitUsage, errOut: "configuration"},
 		{args: "dev three", code: exitUsage, errOut: `unknown argument "three"`},
-		{args: "dev --nodes -1", code: exitUsage, errOut: "must not be negative"},
+		{args: "dev --nodes -1", code: exitUsage, errOut: "--nodes must be between"},
 		{args: "cluster bootstrap", code: exitUsage, errOut: "--nodes n1=HOST:PORT"},
 	}
 	for _, test := range tests {
@@ -333,7 +333,7 @@ NODE  ADDRESS  STATE        ZONE  LEADS  MEMORY              BUILD
 n1    h:1      up           -     1      3.0 MiB of 4.0 MiB  -
 n2    h:2      unreachable  west  0      -                   -
 
-WARNING: n1 is over its memory limit: its shards refuse writes that would take more
+WARNING: n1 is over its memory limit: its shards refuse writes that need more memory
 
 SHARD  SLOTS    LEADER  REPLICAS     TERM  KEYS  BYTES
 0      0-16383  n1      n1,n2(away)  3     4     2.0 KiB

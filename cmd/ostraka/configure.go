@@ -13,23 +13,21 @@ func (a *app) configureCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "set SETTING VALUE",
-		Short: "Change a setting of the whole cluster",
-		Long: `All nodes go by the new value within seconds, and after a restart. There is one setting:
+		Short: "Change a cluster-wide setting",
+		Long: `Changes a setting on all nodes, within seconds and permanently. "ostraka cluster status --json" shows it.
+The only setting is eviction, which says what to delete when a node approaches its --max-memory:
 
-  eviction  what is deleted to make room when a node comes close to its --max-memory
-            none  nothing: writes that would take more are refused at the limit; the default
-            lru   keys that were not used for long
-            ttl   keys that expire, those first that do so next, and never one without a TTL
-
-` + "`ostraka cluster status --json`" + ` shows it.`,
+  none  nothing: writes that need more memory are refused (the default)
+  lru   the least recently used keys
+  ttl   keys with a TTL, those that expire soonest first`,
 		Example: "  ostraka cluster set eviction lru\n  ostraka cluster set eviction none --json",
 		Args:    cobra.ExactArgs(2),
 	}
-	c.flags(cmd, "the answer")
+	c.flags(cmd, "the response")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if args[0] != "eviction" {
-			return usagef("there is no setting %q: want eviction", args[0])
+			return usagef("unknown setting %q: expected eviction", args[0])
 		}
 		policy := client.Eviction(args[1])
 		ctx, admin, end, err := c.admin(cmd.Context())

@@ -48,12 +48,19 @@ func connect(ctx context.Context, c connection) (keyValue, error) {
 	return clusterClient{cl}, nil
 }
 
-// flags adds those that every client command takes. defaultTimeout bounds what timeoutOf names.
+const (
+	flagEndpoints   = "endpoints"
+	flagTimeout     = "timeout"
+	defaultEndpoint = "127.0.0.1:7400"
+)
+
+// flags adds the flags that every client command takes. timeoutOf says what --timeout bounds.
 func (c *connection) flags(cmd *cobra.Command, timeoutOf string) {
 	flags := cmd.Flags()
-	flags.StringSliceVar(&c.endpoints, "endpoints", []string{"127.0.0.1:7400"}, "`addresses` of nodes, comma-separated; any one will do")
-	flags.DurationVar(&c.timeout, "timeout", client.DefaultTimeout, "longest wait for "+timeoutOf)
-	settings(flags, "endpoints", "timeout")
+	flags.StringSliceVar(&c.endpoints, flagEndpoints, []string{defaultEndpoint},
+		"comma-separated `addresses` of nodes; any one is enough")
+	flags.DurationVar(&c.timeout, flagTimeout, client.DefaultTimeout, "how long to wait for "+timeoutOf)
+	settings(flags, flagEndpoints, flagTimeout)
 }
 
 // bounded gives a whole command the timeout.
@@ -77,7 +84,7 @@ type call func(ctx context.Context, kv keyValue) error
 // for all of it but the arguments, which may come from stdin.
 func (a *app) keyCommand(cmd *cobra.Command, understand func(args []string) (call, error)) *cobra.Command {
 	var c connection
-	c.flags(cmd, "the answer")
+	c.flags(cmd, "the response")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		call, err := understand(args)
 		if err != nil {
@@ -93,7 +100,7 @@ func (a *app) keyCommand(cmd *cobra.Command, understand func(args []string) (cal
 // longCommand completes a command that makes many calls, each within the timeout.
 func (a *app) longCommand(cmd *cobra.Command, understand func(args []string) (call, error)) *cobra.Command {
 	var c connection
-	c.flags(cmd, "each call")
+	c.flags(cmd, "each request")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		call, err := understand(args)
 		if err != nil {

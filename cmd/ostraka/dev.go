@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -24,19 +26,20 @@ const (
 	devNodes = 3
 )
 
-const devLong = `Runs a cluster of real processes on this machine: node i has its gRPC port at base+10(i-1), HTTP at the next one, and
-the one behind that is reserved. When the cluster can be used, its addresses are printed.
+const devLong = `Runs a cluster of real processes on this machine and prints its addresses once it is ready. Node i
+listens for gRPC on base port + 10(i-1), and for HTTP on the next port.
 
-Ctrl-C stops all nodes gently, a second Ctrl-C at once. A node that ends by itself, or that you kill to see what
-happens, is reported with the command line that starts it again; the others go on.
+Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exits, or you kill it to see what happens,
+the others keep running and the command that restarts it is printed.
 
-With --data-dir the cluster is kept, and a later start goes on with it; otherwise its data is in a temporary directory
-that is removed at the end. What stands behind -- is handed to every "ostraka server".`
+With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory that is
+removed on exit. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
 
 // devFlags are those of dev.
 type devFlags struct {
 	nodes, shards, basePort int
-	dataDir, logLevel       string
+	dataDir                 string
+	logging                 logFlags
 	json                    bool
 }
 
@@ -44,7 +47,7 @@ func (a *app) devCommand() *cobra.Command {
 	var f devFlags
 	cmd := &cobra.Command{
 		Use:   "dev [flags] [-- SERVER FLAGS]",
-		Short: "Run a whole cluster on this machine, to try and to develop with",
+		Short: "Run a development cluster on this machine",
 		Long:  devLong,
 		Example: `  ostraka dev
   ostraka dev --nodes 5 --shards 32 --data-dir ./cluster
@@ -52,14 +55,22 @@ func (a *app) devCommand() *cobra.Command {
 		Args: serverFlagsOnly,
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&f.nodes, "nodes", 0, "number of nodes; 0: those the data directory has, or 3")
-	flags.IntVar(&f.shards, "shards", 0, "number of shards; 0: those the data directory has, or what cluster bootstrap takes by default")
+	flags.IntVar(&f.nodes, "nodes", 0, "number of nodes of a new cluster (default 3)")
+	flags.IntVar(&f.shards, "shards", 0, "number of shards of a new cluster (default as for cluster bootstrap)")
 	flags.StringVar(&f.dataDir, "data-dir", "", "`directory` to keep the cluster in")
 	flags.IntVar(&f.basePort, "base-port", 7400, "gRPC `port` of the first node")
-	flags.StringVar(&f.logLevel, "log-level", "warn", "of the nodes: debug, info, warn or error")
-	settings(flags, "nodes", "shards", "data-dir", "base-port", "log-level")
+	f.logging.add(flags, "warn")
+	settings(flags, "nodes", "shards", "data-dir", "base-port", "log-level", flagLogFormat)
 	addJSON(cmd, &f.json)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error { return a.dev(cmd.Context(), f, args) }
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if a.logsJSON(cmd, args) {
+			f.logging.format, f.json = logFormatJSON, true
+		}
+		if _, err := a.startLogging(f.logging); err != nil {
+			return err
+		}
+		return a.dev(cmd.Context(), f, args)
+	}
 	return cmd
 }
 
@@ -73,12 +84,13 @@ func serverFlagsOnly(cmd *cobra.Command, args []string) error {
 
 func (a *app) dev(ctx context.Context, f devFlags, serverArgs []string) (failed error) {
 	outliveReaders()
-	if f.nodes < 0 || f.shards < 0 {
-		return usagef("--nodes and --shards must not be negative")
+	err := cmp.Or(inRange("nodes", f.nodes, 0, dev.NodesMax), inRange("shards", f.shards, 0, shardsMax),
+		inRange("base-port", f.basePort, 1, math.MaxUint16))
+	if err != nil {
+		return err
 	}
 	dir, temporary := f.dataDir, f.dataDir == ""
 	if temporary {
-		var err error
 		if dir, err = os.MkdirTemp("", "ostraka-dev-"); err != nil {
 			return err
 		}
@@ -96,7 +108,8 @@ func (a *app) dev(ctx context.Context, f devFlags, serverArgs []string) (failed 
 	if err != nil {
 		return err
 	}
-	children := &dev.Children{Executable: executable, Args: append([]string{"--log-level", f.logLevel}, serverArgs...), Log: a.err}
+	children := &dev.Children{Executable: executable, Log: a.err, JSONLog: a.jsonLog != nil,
+		Args: append([]string{"--log-level", f.logging.level, "--log-format", f.logging.format}, serverArgs...)}
 	if err := children.Start(nodes); err != nil {
 		return err
 	}
@@ -179,6 +192,9 @@ func ready(s *client.Status, nodes int) bool {
 // printDev tells where the cluster is and what to do with it.
 func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node, children *dev.Children) error {
 	endpoints := dev.Endpoints(nodes)
+	if a.jsonLog != nil {
+		a.say("A cluster of %s is ready.", counted(len(nodes), "node"))
+	}
 	if f.json {
 		return a.printJSON(struct {
 			Endpoints []string       `json:"endpoints"`
@@ -187,13 +203,13 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 		}{endpoints, dir, children.Lines()})
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "A cluster of %d nodes is ready.\n\n", len(nodes))
+	fmt.Fprintf(&b, "A cluster of %s is ready.\n\n", counted(len(nodes), "node"))
 	for _, l := range children.Lines() {
 		fmt.Fprintf(&b, "  %-4s %s   http://%s/metrics   pid %d\n", l.ID, l.Address, l.HTTP, l.PID)
 	}
 	kept := "kept there for the next start"
 	if temporary {
-		kept = "removed at the end; --data-dir keeps it"
+		kept = "removed on exit; --data-dir keeps it"
 	}
 	fmt.Fprintf(&b, "\nData: %s (%s)\n\nTry, in another terminal:\n\n", dir, kept)
 	if f.basePort != 7400 || len(endpoints) > 1 { // the first node's usual address is the default, and that node may die
@@ -203,7 +219,7 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
   %[1]s get greeting
   %[1]s cluster status
   %[1]s bench --duration 5s
-  kill -9 %[2]d   # a node dies, the others go on
+  kill -9 %[2]d   # kill a node; the others keep running
 
 Ctrl-C stops the cluster.
 `, os.Args[0], children.Lines()[len(nodes)-1].PID) // as it was called here: after make run it is not in the PATH
@@ -218,18 +234,19 @@ func (a *app) watchDev(ctx context.Context, children *dev.Children) error {
 		case <-ctx.Done():
 			return nil
 		case e := <-children.Ended():
-			a.say("%s ended (%s), the others go on; this starts it again:\n  %s", e.Node.ID, e.State, strings.Join(children.Command(e.Node), " "))
+			a.say("%s exited (%s); the other nodes keep running. To restart it:\n  %s",
+				e.Node.ID, e.State, strings.Join(children.Command(e.Node), " "))
 		}
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	return errors.New("no node is left")
+	return errors.New("all nodes have exited")
 }
 
 // stopDev ends all nodes. A second signal cuts their grace short.
 func (a *app) stopDev(children *dev.Children) error {
-	a.say("stopping %d nodes; once more stops them at once", children.Running())
+	a.say("stopping %s; press Ctrl-C again to kill them", counted(children.Running(), "node"))
 	a.abort.instead(children.Kill)
 	killed := children.Stop(devGrace)
 	if len(killed) > 0 {

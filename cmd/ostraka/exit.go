@@ -26,7 +26,7 @@ const (
 	exitOutcomeUnknown = 6
 )
 
-// errUsage: the command line, the environment or a configuration file says something that cannot be.
+// errUsage: the command line, the environment or a configuration file is invalid.
 var errUsage = errors.New("usage")
 
 // exits is walked from the top: the first row that the error is decides. next is the line that says what to do.
@@ -37,23 +37,31 @@ var exits = []struct {
 }{
 	{errUsage, exitUsage, "run with --help for usage and examples"},
 	{ingest.ErrPatience, exitUnavailable, "nothing imported is lost: look at `ostraka cluster status`, then import again, with --resume if that is offered above"},
-	{client.ErrOutcomeUnknown, exitOutcomeUnknown, "the write may have been done: read the key before sending it again"},
+	{client.ErrOutcomeUnknown, exitOutcomeUnknown, "the write may have been applied: read the key before you retry"},
+	{client.ErrWrongCluster, exitError,
+		"the cluster was re-created, or this is another one: check --endpoints, and start over without old tokens"},
 	{client.ErrConditionNotMet, exitConditionUnmet, ""},
 	{client.ErrNotFound, exitNotFound, ""},
 	{client.ErrNotBootstrapped, exitUnavailable, "`ostraka cluster bootstrap --help` has examples"},
-	{client.ErrNoEndpoint, exitUnavailable, "start a node (`ostraka dev` starts a whole cluster), or name reachable ones with --endpoints, or --nodes of a bootstrap"},
-	{client.ErrMemory, exitUnavailable, "nothing was changed: delete keys, wait for keys to expire, or give the node a higher --max-memory; `ostraka cluster status` shows what nodes use"},
-	{client.ErrTooOld, exitUnavailable, "allow a higher --max-age, or let the leader answer: without --or-fail"},
-	{client.ErrScanLost, exitUnavailable, "what was printed is right; begin again, or go on behind it with --after; `ostraka export --live` needs no moment to be kept"},
-	{client.ErrUnavailable, exitUnavailable, "nothing was changed, trying again is safe; `ostraka cluster status` shows which nodes are up"},
-	{client.ErrAlreadyMember, exitError, "bootstrap takes blank nodes: `ostraka cluster status --endpoints HOST:PORT` tells what a node belongs to"},
-	{client.ErrCompacted, exitError, "begin from the token above, and read the keys as they are now: `ostraka scan`"},
-	{client.ErrLeaseLost, exitError, "begin it with `ostraka set LEASE VALUE --ttl 30s`, with the same {tag} as the key's"},
-	{client.ErrLimit, exitError, "some limits can be set, as --value-bytes-max: `ostraka server --help` lists them"},
+	{client.ErrNoEndpoint, exitUnavailable,
+		"start a node (`ostraka dev` starts a cluster), or check --endpoints (--nodes for bootstrap)"},
+	{client.ErrMemory, exitUnavailable,
+		"nothing was changed: delete keys or raise --max-memory; `ostraka cluster status` shows memory use"},
+	{client.ErrTooOld, exitUnavailable, "raise --max-age, or drop --or-fail to fall back to the leader"},
+	{client.ErrScanLost, exitUnavailable,
+		"the output so far is correct: continue with --after, or read without a snapshot (`export --live`)"},
+	{client.ErrUnavailable, exitUnavailable,
+		"nothing was changed, trying again is safe; `ostraka cluster status` shows which nodes are up"},
+	{client.ErrAlreadyMember, exitError,
+		"bootstrap needs new nodes: `ostraka cluster status --endpoints HOST:PORT` shows a node's cluster"},
+	{client.ErrCompacted, exitError, "watch from the token above, and read the current values with `ostraka scan`"},
+	{client.ErrLeaseLost, exitError,
+		"create the lease with `ostraka set LEASE VALUE --ttl 30s`, with the same {tag} as the key"},
+	{client.ErrLimit, exitError, "some limits are settings, such as --value-bytes-max: see `ostraka server --help`"},
 	{client.ErrNotInteger, exitError, "incr needs a value that is a decimal number; `ostraka get` shows it"},
 	{client.ErrOverflow, exitError, "counters go from -9223372036854775808 to 9223372036854775807"},
-	{client.ErrCrossSlot, exitUsage, "only the part in braces counts: {order-7}total and {order-7}items go together"},
-	{client.ErrUnsupported, exitError, "give all nodes the same build, then run `ostraka cluster upgrade`"},
+	{client.ErrCrossSlot, exitUsage, "give the keys the same {tag}, as in {order-7}total and {order-7}items"},
+	{client.ErrUnsupported, exitError, "run the same build on all nodes, then `ostraka cluster upgrade`"},
 	{client.ErrInvalid, exitUsage, "run with --help for usage and examples"},
 	{server.ErrConfig, exitUsage, "`ostraka server --help` lists the settings"},
 	{records.ErrFormat, exitUsage, "say it with --format jsonl, csv or tsv"},
@@ -63,13 +71,16 @@ var exits = []struct {
 	{ingest.ErrNoState, exitUsage, "import from the beginning, without --resume, or name the file with --state"},
 	{ingest.ErrState, exitUsage, "repeat the import as it was begun, or begin anew without --resume"},
 	{ingest.ErrNoStateFile, exitUsage, "name another file with --state"},
-	{errInputTaken, exitUsage, "run this one outside of the repl"},
-	{errRotten, exitError, "the replicas named don't start; their peers have what they had: see docs/operations.md"},
-	{errDiffers, exitError, "replicas that differ from a majority are replaced by themselves: `ostraka cluster status` shows it; see docs/operations.md for the others"},
+	{errInputTaken, exitUsage, "run this command outside the repl"},
+	{errRotten, exitError,
+		"the damaged replicas will not start, and are rebuilt from their peers: see docs/operations.md"},
+	{errDiffers, exitError,
+		"a replica that differs from the majority is replaced automatically; otherwise see docs/operations.md"},
 	{records.ErrMissing, exitError, "mend it, choose what to take with --key-column and --value-column, or leave such lines out with --on-error skip"},
 	{records.ErrLine, exitError, "mend it, or leave such lines out with --on-error skip"},
 	{dev.ErrPort, exitError, "choose other ports with --base-port, or stop what uses them"},
-	{dev.ErrLayout, exitUsage, "start it as it was made, choose another --data-dir, or remove that one"},
+	{dev.ErrLayout, exitUsage,
+		"repeat the flags that it was created with, choose another --data-dir, or remove the directory"},
 	{context.Canceled, exitError, "interrupted by a signal"},
 }
 
@@ -100,6 +111,10 @@ func (a *app) report(err error) int {
 	}
 	if code == exitUnavailable && a.ctx.Err() != nil { // the cluster may be well
 		next = "interrupted by a signal; trying again is safe"
+	}
+	if a.jsonLog != nil {
+		a.jsonLog.Error(oneLine(err), "exit_code", code, "hint", next)
+		return code
 	}
 	a.say("ostraka: %s", oneLine(err))
 	if next != "" {

@@ -1,14 +1,13 @@
-// Command ostraka is the one binary of Ostraka: a node, a cluster to play with, and every tool that talks to one.
+// Command ostraka is Ostraka's only binary: a node, a development cluster, and every client tool.
 //
-// It owns what a person or a script meets: flags, environment and configuration files, text in and out, exit codes.
-// It refuses to know how anything is done: the server package is a node, the client package talks to a cluster, the
-// bench package measures one, and no other package of the module is imported here.
+// It owns what people and scripts see: flags, environment variables, configuration files, text formats and exit codes.
+// The work is done elsewhere: package server is a node, client talks to a cluster, and bench measures one.
 //
-// Contracts that scripts rely on: data goes to stdout, everything else to stderr; the exit code is one of the table in
-// exit.go; with --json a command prints one JSON value a line.
+// Scripts rely on these contracts: data goes to stdout and everything else to stderr; the exit code comes from the table
+// in exit.go; with --json a command prints one JSON value per line.
 //
-// Start reading at root.go, which lists the commands; each has a file of its own. What can be told apart from the
-// terminal is in packages below internal/: records (text formats), ingest (the engine of import), dev (child
+// Start reading at root.go, which lists the commands, and operations.go, which declares the operations on a key. Code
+// that needs no terminal is under internal/: records (text formats), ingest (the engine of import) and dev (child
 // processes).
 package main
 
@@ -25,16 +24,17 @@ import (
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "server" {
-		startCalm()
+		keepSysmonAwake(tracePeriod)
 	}
 	a := &app{
-		in:        os.Stdin,
-		out:       escapeIfTerminal(os.Stdout),
-		err:       escapeIfTerminal(os.Stderr),
-		lookupEnv: os.LookupEnv,
-		progress:  term.IsTerminal(int(os.Stderr.Fd())),
-		connect:   connect,
-		abort:     abort{how: func() { os.Exit(exitError) }},
+		in:          os.Stdin,
+		out:         escapeIfTerminal(os.Stdout),
+		err:         escapeIfTerminal(os.Stderr),
+		lookupEnv:   os.LookupEnv,
+		progress:    term.IsTerminal(int(os.Stderr.Fd())),
+		connect:     connect,
+		adoptLogger: adoptLogger,
+		abort:       abort{how: func() { os.Exit(exitError) }},
 	}
 	ctx, stop := a.interruptible(context.Background())
 	code := a.run(ctx, os.Args[1:])

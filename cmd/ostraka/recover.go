@@ -24,29 +24,28 @@ func (a *app) recoverCommand() *cobra.Command {
 	var yes, emptyShards, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR…",
-		Short: "Rebuild a cluster whose majority is lost for good, offline",
-		Long: `Rebuilds a cluster from the data directories of the nodes that are left, when so many are lost for good that shards have
-no majority any more. It is the last resort: what the lost nodes alone had acknowledged is gone. Where a majority is left, or
-comes back, nothing need be done: damaged and wiped nodes are replaced by the others.
+		Short: "Rebuild a cluster offline after permanent loss of quorum",
+		Long: `Rebuilds a cluster from the data directories of its surviving nodes, after so many nodes are permanently lost
+that shards have no quorum. This is a last resort: writes that only the lost nodes had are gone. It is not needed while a
+majority survives or can come back, because damaged and wiped nodes are then rebuilt automatically.
 
-Stop every node of the cluster first, and give all data directories that are left, or copies of them, at once: for each
-shard the copy that goes furthest goes on. It says what may be lost, and asks. The other directories given become fresh
-nodes of the rebuilt cluster, which get everything from those that go on; so do nodes that start with an empty directory
-under a lost node's id.
+Stop every node first, and pass all surviving data directories, or copies of them, in one command. For each shard the most
+up-to-date replica is kept. The command shows what may be lost and asks for confirmation. The other replicas are then
+rebuilt from the kept ones, as are nodes that start with an empty directory under a lost node's ID.
 
-The rebuilt cluster has another id. A node that comes back later with its old data is refused by it; remove that directory.`,
+The rebuilt cluster has a new ID. It refuses a lost node that returns with its old data: remove that node's directory.`,
 		Example: `  ostraka recover --data-dir /var/lib/ostraka
   ostraka recover --data-dir ./n1 --data-dir ./n4 --yes --json`,
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
-	flags.StringSliceVar(&dirs, "data-dir", nil, "data directory of a stopped node that is left; may be repeated")
-	flags.BoolVar(&yes, "yes", false, "don't ask")
-	flags.BoolVar(&emptyShards, "empty-lost-shards", false, "let shards of which no copy is left begin empty")
+	flags.StringSliceVar(&dirs, "data-dir", nil, "data `directory` of a stopped, surviving node; repeatable")
+	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	flags.BoolVar(&emptyShards, "empty-lost-shards", false, "restart shards that have no surviving replica as empty")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (failed error) {
 		if len(dirs) == 0 {
-			return usagef("--data-dir DIR names what is left of the cluster")
+			return usagef("--data-dir DIR is required, once for each surviving node")
 		}
 		for i := range dirs {
 			if dirs[i] = filepath.Clean(dirs[i]); slices.Contains(dirs[:i], dirs[i]) {
@@ -68,14 +67,14 @@ The rebuilt cluster has another id. A node that comes back later with its old da
 			return err
 		}
 		if !yes {
-			a.say("The cluster is going to be rebuilt like this. Is every node of it stopped, and may this be lost? Type yes:")
+			a.say("Are all nodes stopped, and do you accept the possible data loss above? Type yes to continue:")
 			line, _ := bufio.NewReader(a.stdin()).ReadString('\n')
 			if strings.TrimSpace(line) != "yes" {
 				return errNotConfirmed
 			}
 		}
 		if err := r.Run(); err != nil {
-			return fmt.Errorf("the recovery was cut off; run it again with the same directories: %w", err)
+			return fmt.Errorf("recovery was interrupted; run it again with the same directories: %w", err)
 		}
 		a.say("recovered: cluster %s is now %s; start its nodes", r.Report.ClusterID, r.Report.NewClusterID)
 		return nil
@@ -87,12 +86,12 @@ func (a *app) printRecovery(r server.RecoveryReport) error {
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "cluster %s, to be rebuilt as %s\n", r.ClusterID, r.NewClusterID)
 	for _, n := range r.Survivors {
-		fmt.Fprintf(t, "left: %s in %s\n", n.ID, n.DataDir)
+		fmt.Fprintf(t, "surviving: %s in %s\n", n.ID, n.DataDir)
 	}
 	if len(r.Lost) > 0 {
-		fmt.Fprintf(t, "taken for lost: %s\n", strings.Join(r.Lost, ", "))
+		fmt.Fprintf(t, "presumed lost: %s\n", strings.Join(r.Lost, ", "))
 	}
-	fmt.Fprintln(t, "\nSHARD\tGOES ON\tVOTERS LEFT\tLAST TERM\tLAST INDEX\tWRITTEN\tMAY BE LOST")
+	fmt.Fprintln(t, "\nSHARD\tKEPT FROM\tVOTERS LEFT\tLAST TERM\tLAST INDEX\tWRITTEN\tMAY BE LOST")
 	for _, g := range r.Groups {
 		written := "-"
 		if g.Written != nil {
@@ -101,15 +100,15 @@ func (a *app) printRecovery(r server.RecoveryReport) error {
 		loss := "nothing"
 		switch g.Loss {
 		case server.LossPossible:
-			loss = "what others acknowledged after that"
+			loss = "writes acknowledged after that"
 		case server.LossAll:
-			loss = "everything: it begins empty"
+			loss = "everything: it restarts empty"
 		}
 		fmt.Fprintf(t, "%s\t%s\t%d of %d\t%d\t%d\t%s\t%s\n", shardName(g.Shard), g.Node, g.VotersHere, g.Voters, g.LastTerm, g.LastIndex, written, loss)
 	}
 	for _, g := range r.Groups {
 		for _, why := range g.Unusable {
-			fmt.Fprintf(t, "\ncan't be used: %s\n", why)
+			fmt.Fprintf(t, "\nunusable: %s\n", why)
 		}
 	}
 	return t.Flush()

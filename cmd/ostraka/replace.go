@@ -15,26 +15,26 @@ func (a *app) replaceCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "replace --node ID",
-		Short: "Give a node's replicas fresh ids, and their data anew from the others",
-		Long: `Gives the place of a node's replicas to fresh ones on the same node. Each begins empty and without a vote, gets the data
-from the others of its shard, and then a vote; what the old ones hold is wiped. With --shard it is about that shard alone.
+		Short: "Rebuild a node's replicas from their peers",
+		Long: `Replaces a node's replicas with new ones on the same node, and deletes the old data. Each new replica starts
+empty as a non-voter, copies the data from its peers, and then becomes a voter.
 
-Damaged replicas, and nodes whose data directory is gone, are replaced without this command. It is for replicas that run
-but can't be trusted, after a disk was exchanged or a backup put back. It is refused where a shard can't do without the
-replica: a majority of its other voters must be up and have all that was acknowledged. Nothing is done then.
+Damaged replicas and nodes that lost their data directory are replaced automatically. Use this command for replicas that
+run but cannot be trusted, for example after a disk was restored from a backup. It is refused, and nothing changes, if a
+replica is required for quorum: a majority of the shard's other voters must be up and have every acknowledged write.
 
-The node need not run; its replicas begin anew when it does. Watch them in ` + "`ostraka cluster status`" + `.`,
+The node does not have to be running. Follow the progress with "ostraka cluster status".`,
 		Example: `  ostraka cluster replace --node n3
   ostraka cluster replace --node n3 --shard 2`,
 		Args: cobra.NoArgs,
 	}
-	c.flags(cmd, "the answer")
-	cmd.Flags().StringVar(&node, "node", "", "the node")
-	cmd.Flags().UintSliceVar(&shards, "shard", nil, "only the replica of this shard; 0: that of the cluster's own state; may be repeated")
+	c.flags(cmd, "the response")
+	cmd.Flags().StringVar(&node, "node", "", "`id` of the node")
+	cmd.Flags().UintSliceVar(&shards, "shard", nil, "replace only this shard's replica; 0 is the meta group; repeatable")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if node == "" {
-			return usagef("--node ID names the node")
+			return usagef("--node ID is required")
 		}
 		ids := make([]uint32, len(shards))
 		for i, s := range shards {
@@ -56,7 +56,7 @@ The node need not run; its replicas begin anew when it does. Watch them in ` + "
 			return a.printJSON(replaced)
 		}
 		t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-		fmt.Fprintln(t, "SHARD\tOLD REPLICA\tFRESH REPLICA")
+		fmt.Fprintln(t, "SHARD\tOLD REPLICA\tNEW REPLICA")
 		for _, r := range replaced {
 			fmt.Fprintf(t, "%s\t%d\t%d\n", shardName(uint32(r.Shard)), r.Old, r.Fresh)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -22,11 +23,18 @@ type app struct {
 	progress bool
 	// connect reaches a cluster.
 	connect func(ctx context.Context, c connection) (keyValue, error)
-	abort   abort
-	// begun: a command's own code runs. An error before that is one of usage.
-	begun bool
-	// ctx is the command's that runs, for what reads its input.
+	// adoptLogger sends the logs of libraries, which are global, to a command's logger; nil: leave them alone.
+	adoptLogger func(*slog.Logger)
+	abort       abort
+
+	// ctx is the context of the running command.
 	ctx context.Context
+	// begun: the command's own code has started. An error before that is a usage error.
+	begun bool
+	// skippedKeys are the keys in the configuration file that belong to other commands.
+	skippedKeys []string
+	// jsonLog, if set, takes the messages and errors that would otherwise go to stderr as text.
+	jsonLog *slog.Logger
 }
 
 // Groups of commands in the help.
@@ -38,44 +46,51 @@ const (
 
 // run executes a command line and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
+	return a.execute(ctx, a.newRoot(), args)
+}
+
+func (a *app) execute(ctx context.Context, root *cobra.Command, args []string) int {
 	a.ctx = ctx
-	root := a.newRoot()
 	root.SetArgs(protectNegative(root, args))
-	err := root.ExecuteContext(ctx)
-	if err != nil && !a.begun && !errors.Is(err, errUsage) {
-		err = errors.Join(errUsage, err)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err != nil && !a.begun {
+		if a.logsJSON(cmd, args) {
+			a.jsonLog = newJSONLog(a.err)
+		}
+		if !errors.Is(err, errUsage) {
+			err = errors.Join(errUsage, err)
+		}
 	}
 	return a.report(err)
 }
+
+func init() { cobra.EnableCaseInsensitive = true } // GET, as people type it in redis-cli
 
 func (a *app) newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ostraka",
 		Short: "A sharded in-memory key-value database, replicated by Raft",
-		Long: `Ostraka keeps keys in memory, cut into shards, each replicated by a Raft group of its own. A write that was
-acknowledged is on the disks of a majority.
+		Long: `Ostraka is a sharded in-memory key-value database. Each shard is replicated by its own Raft group, and an
+acknowledged write is on the disks of a majority of its replicas.
 
-Data goes to stdout, logs and progress to stderr. Exit codes: 0 done, 1 error, 2 usage, 3 key not found,
-4 condition not met, 5 not done: unavailable, 6 outcome of a write unknown.
+Data goes to stdout, logs and progress to stderr. Exit codes: 0 success, 1 error, 2 usage error, 3 key not found,
+4 condition not met, 5 unavailable (safe to retry), 6 outcome of a write unknown.
 
-Settings of the server, of dev and of the connection come from flags, else from the environment (OSTRAKA_ENDPOINTS for
---endpoints, and so on), else from the file that --config names, else from the defaults.`,
-		Example: `  ostraka dev                                  # a cluster of three nodes on this machine
-  ostraka set greeting hello && ostraka get greeting
-  ostraka cluster status
-  ostraka bench --duration 5s`,
+Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoints, and so on), then the TOML file that
+--config names. A duration is written 500ms, 10m or 24h, or as a number of seconds. A size is written 4096, 8MiB or 2GB.`,
+		Example: `  ostraka dev    # run a three-node cluster on this machine
+  ostraka set greeting hello
+  ostraka get greeting
+  ostraka cluster status`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          noSuchCommand,
 		RunE:          help,
 		Version:       thisBuild().Version,
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		if missing, ok := errors.AsType[*pflag.NotExistError](err); ok && missing.GetSpecifiedShortnames() != "" {
-			return fmt.Errorf("%w; a key or value that begins with a dash comes after --", err)
-		}
-		return err
-	})
+	root.SetFlagErrorFunc(explainFlagError)
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { io.WriteString(cmd.OutOrStdout(), helpText(cmd)) })
+	root.SetUsageFunc(func(cmd *cobra.Command) error { return cmd.Help() })
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)
@@ -101,6 +116,16 @@ Settings of the server, of dev and of the connection come from flags, else from 
 	return root
 }
 
+func explainFlagError(cmd *cobra.Command, err error) error {
+	switch missing, ok := errors.AsType[*pflag.NotExistError](err); {
+	case ok && missing.GetSpecifiedShortnames() != "":
+		return fmt.Errorf("%w; a key or value that begins with a dash comes after --", err)
+	case ok && missing.GetSpecifiedName() == "prefix" && cmd.GroupID == groupData:
+		return fmt.Errorf("%w; scan, watch and export take a prefix as their argument", err)
+	}
+	return err
+}
+
 // help is what a command that only holds others does.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
@@ -116,20 +141,24 @@ func noSuchCommand(cmd *cobra.Command, args []string) error {
 	return fmt.Errorf("unknown command %q", args[0])
 }
 
-// prepare lets every command settle its settings before its own code, and marks where that begins.
+// prepare adds what all commands share: the syntax of numbers, and settings that are applied before their own code.
 func (a *app) prepare(cmd *cobra.Command) {
+	checkNumbers(cmd.Flags())
 	if check := cmd.Args; check != nil && !cmd.HasSubCommands() {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
-				return fmt.Errorf("%w: %s", err, cmd.UseLine())
+				return fmt.Errorf("%w: %s", err, usageLine(cmd))
 			}
 			return nil
 		}
 	}
 	if run := cmd.RunE; run != nil {
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			if err := settle(cmd.Flags(), a.lookupEnv); err != nil {
+		cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+			if a.skippedKeys, err = applySettings(cmd.Flags(), fileKeys(cmd.Root()), a.lookupEnv); err != nil {
 				return err
+			}
+			if timeout, err := cmd.Flags().GetDuration(flagTimeout); err == nil && timeout <= 0 {
+				return usagef("--timeout must be positive")
 			}
 			a.begun = true
 			return run(cmd, args)
@@ -179,9 +208,4 @@ func wantsValue(root *cobra.Command, command, arg string) bool {
 	}
 	flag := cmd.Flag(name)
 	return flag != nil && flag.NoOptDefVal == ""
-}
-
-// say prints a line for people to stderr. It is escaped even in a file: logs are read at terminals too.
-func (a *app) say(format string, args ...any) {
-	a.err.Write(appendEscaped(nil, fmt.Appendf(nil, format+"\n", args...)))
 }

@@ -1,46 +1,48 @@
 package main
 
 import (
-	"log/slog"
-
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/ostraka-db/ostraka/server"
 )
 
-const serverLong = `Runs one node. A new one is blank: it waits until "ostraka cluster bootstrap" makes it part of a cluster. One that
-belongs to a cluster goes on where it stopped; its data directory is its identity, and holds all that it must not lose.
+const serverLong = `Runs one node. A new node waits until "ostraka cluster bootstrap" makes it part of a cluster. A
+member resumes from its data directory, which holds its identity and all of its durable state.
 
-The first SIGTERM or SIGINT hands leaderships over, lets running calls end, and exits with 0. The second one ends the
-process at once with 1; nothing that was acknowledged is lost by that.`
+The first SIGTERM or SIGINT transfers leadership, drains running requests and exits with 0. A second one exits at once
+with 1. No acknowledged write is lost either way.
+
+On Linux the server restarts itself once, in the same process, with a Go runtime setting that saves thread wake-ups. Set
+GODEBUG=schedtrace=0 to turn that off.`
 
 func (a *app) serverCommand() *cobra.Command {
 	var cfg server.Config
-	var logLevel, logFormat string
+	var logging logFlags
 	cmd := &cobra.Command{
 		Use:   "server --id ID --data-dir DIR",
 		Short: "Run a node",
 		Long:  serverLong,
-		Example: `  ostraka server --id n1 --data-dir /var/lib/ostraka --listen 10.0.0.1:7400 --http-listen 127.0.0.1:7401
+		Example: `  ostraka server --id n1 --data-dir /var/lib/ostraka --listen 10.0.0.1:7400
   ostraka server --config /etc/ostraka.toml --max-memory 4GiB
-  OSTRAKA_ID=n1 OSTRAKA_DATA_DIR=/data ostraka server --listen 0.0.0.0:7400 --advertise node-1.example.net:7400`,
+  OSTRAKA_ID=n1 ostraka server --data-dir /data --listen 0.0.0.0:7400 --advertise node-1.example.net:7400`,
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
 	serverFlags(flags, &cfg)
-	flags.StringVar(&logLevel, "log-level", "info", "debug, info, warn or error")
-	flags.StringVar(&logFormat, "log-format", "text", "text or json, on stderr")
+	limitFlags(flags, &cfg)
+	logging.add(flags, "info")
 	var all []string
 	flags.VisitAll(func(f *pflag.Flag) { all = append(all, f.Name) })
 	settings(flags, all...)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		outliveReaders()
-		var err error
-		if cfg.Logger, err = a.logger(logLevel, logFormat); err != nil {
+		if cfg.Logger, err = a.startLogging(logging); err != nil {
 			return err
 		}
-		slog.SetDefault(cfg.Logger) // for libraries that log by themselves
+		if cfg.DrainTimeout < 0 {
+			return usagef("--drain-timeout must not be negative")
+		}
 		node, err := server.New(cfg)
 		if err != nil {
 			return err
@@ -51,44 +53,44 @@ func (a *app) serverCommand() *cobra.Command {
 }
 
 func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
-	flags.StringVar(&cfg.ID, "id", "", "the node's `name` in its cluster, for ever")
-	flags.StringVar(&cfg.DataDir, "data-dir", "", "`directory` of everything that the node must not lose")
-	flags.StringVar(&cfg.Listen, "listen", "127.0.0.1:7400", "`host:port` to listen on for clients and other nodes")
-	flags.StringVar(&cfg.Advertise, "advertise", "", "`host:port` under which others reach this node; by default that of --listen")
-	flags.StringSliceVar(&cfg.Peers, "peers", nil, "`addresses` of other nodes, needed only when all addresses of a cluster have changed")
-	flags.StringVar(&cfg.Zone, "zone", "", "`name` of what fails together with this node")
-	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` of /metrics, /livez and /readyz; empty: none")
-	flags.BoolVar(&cfg.PProf, "pprof", false, "serve Go profiles under /debug/pprof/ of --http-listen")
-	flags.StringVar(&cfg.Sync, "sync", server.SyncAlways, "always: a write is synced on a majority before it is acknowledged; interval: within 100 ms after, which a power cut can lose")
-	flags.DurationVar(&cfg.Timing.Election, "election-timeout", 0, "silence of a leader after which others stand for election; 0: the default of 1s")
-	flags.BoolVar(&cfg.LeaseReads, "lease-reads", false, "answer reads of level lease without asking other nodes, which need this too; a leader that ends is then replaced up to an election timeout later")
-	flags.IntVar(&cfg.Limits.KeyBytesMax, "key-bytes-max", 0, "longest key in `bytes`; 0: the default of 32 KiB, which is the most")
-	flags.IntVar(&cfg.Limits.ValueBytesMax, "value-bytes-max", 0, "longest value in `bytes`, up to 64 MiB, the same at all nodes; 0: the default of 8 MiB")
-	flags.Var((*byteSize)(&cfg.MaxMemory), "max-memory", "most memory for keys and values with all that holds them, as in 4GiB: at it writes that would take more are refused; 0: no limit")
-	flags.IntVar(&cfg.Limits.ConnectionsMax, "connections-max", 0, "most connections at once; 0: the default of 16384")
-	flags.IntVar(&cfg.Limits.CallsMax, "calls-max", 0, "most calls on keys at once that come outside of clients' pipelines, such as scans; 0: the default of 4096")
-	flags.Uint64Var(&cfg.Snapshots.LogBytes, "snapshot-log-bytes", 0, "`bytes` of log after which a replica writes a snapshot; 0: as many as its shard holds, from 64 to 256 MiB. A large shard is written sooner while its node rests")
-	flags.Uint64Var(&cfg.Snapshots.TrailingEntries, "snapshot-trailing-entries", 0, "log entries kept before a snapshot at least; 0: the default of 100")
-	flags.IntVar(&cfg.WatchHistoryBytes, "watch-history-bytes", 0, "`bytes` of latest changes kept for watches in each replica's memory; 0: the default of 8 MiB; negative: none, nothing can be watched")
-	flags.IntVar(&cfg.Limits.WatchesMax, "watches-max", 0, "most watches at once; 0: the default of 65536")
-	flags.DurationVar(&cfg.Verify.Every, "verify-every", 0, "beat at which replicas are compared, a few slots at a time; 0: the default of 10s, below: never")
-	flags.IntVar(&cfg.Verify.Share, "verify-share", 0, "`percent` of a core that comparing may take in the background; 0: the default of 5")
-	flags.IntVar(&cfg.Reaping.Share, "expiry-share", 0, "`percent` of a core that removing expired keys may take; 0: the default of 10")
-	flags.DurationVar(&cfg.DrainTimeout, "drain-timeout", 0, "longest time to hand over and end calls at shutdown; 0: the default of 15s")
+	flags.StringVar(&cfg.ID, "id", "", "the node's permanent `name` in its cluster")
+	flags.StringVar(&cfg.DataDir, "data-dir", "", "`directory` for the node's identity, log and snapshots")
+	flags.StringVar(&cfg.Listen, "listen", defaultEndpoint, "`host:port` to listen on for clients and other nodes")
+	flags.StringVar(&cfg.Advertise, "advertise", "", "`host:port` at which others reach this node (default --listen)")
+	flags.StringSliceVar(&cfg.Peers, "peers", nil,
+		"`addresses` of other nodes; needed only when every address in the cluster has changed")
+	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
+	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve /metrics, /livez and /readyz on")
+	flags.BoolVar(&cfg.PProf, "pprof", false, "serve Go profiles under /debug/pprof/ on --http-listen")
+	flags.StringVar(&cfg.Sync, "sync", server.SyncAlways, "fsync `mode`: always, before a write is acknowledged; "+
+		"or interval, within 100 ms after, so that a power failure can lose writes")
+	flags.DurationVar(&cfg.Timing.Election, "election-timeout", 0,
+		"how long followers wait for a leader before they start an election (default 1s)")
+	flags.BoolVar(&cfg.LeaseReads, "lease-reads", false, "serve --read-level lease without contacting other nodes; "+
+		"set it on all nodes; failover takes up to one election timeout longer")
+	flags.Uint64Var(&cfg.Snapshots.LogBytes, "snapshot-log-bytes", 0, "snapshot a replica after this many `bytes` of "+
+		"log, or sooner while the node is idle (default the shard's size, from 64MiB to 256MiB)")
+	flags.Uint64Var(&cfg.Snapshots.TrailingEntries, "snapshot-trailing-entries", 0,
+		"minimum number of log entries to keep before a snapshot (default 100)")
+	flags.DurationVar(&cfg.Verify.Every, "verify-every", 0,
+		"interval between background replica comparisons, of a few slots each; negative: never (default 10s)")
+	flags.IntVar(&cfg.Verify.Share, "verify-share", 0, "`percent` of a core for comparing replicas (default 5)")
+	flags.IntVar(&cfg.Reaping.Share, "expiry-share", 0, "`percent` of a core for removing expired keys (default 10)")
+	flags.DurationVar(&cfg.DrainTimeout, "drain-timeout", 0,
+		"time allowed at shutdown for transferring leadership and finishing requests (default 15s)")
 }
 
-// logger writes to stderr.
-func (a *app) logger(level, format string) (*slog.Logger, error) {
-	var l slog.Level
-	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, usagef("--log-level is debug, info, warn or error, not %q", level)
-	}
-	o := &slog.HandlerOptions{Level: l}
-	switch format {
-	case "text":
-		return slog.New(slog.NewTextHandler(a.err, o)), nil
-	case "json":
-		return slog.New(slog.NewJSONHandler(a.err, o)), nil
-	}
-	return nil, usagef("--log-format is text or json, not %q", format)
+func limitFlags(flags *pflag.FlagSet, cfg *server.Config) {
+	flags.Int64Var(&cfg.MaxMemory, "max-memory", 0, "limit on the `bytes` that keys, values and their indexes take; "+
+		"at the limit, writes that need more are refused (default no limit)")
+	flags.IntVar(&cfg.Limits.KeyBytesMax, "key-bytes-max", 0, "largest key in `bytes`, up to 32KiB (default 32KiB)")
+	flags.IntVar(&cfg.Limits.ValueBytesMax, "value-bytes-max", 0,
+		"largest value in `bytes`, up to 64MiB; use the same on all nodes (default 8MiB)")
+	flags.IntVar(&cfg.Limits.ConnectionsMax, "connections-max", 0,
+		"maximum number of open connections (default 16384, or what the open file limit allows)")
+	flags.IntVar(&cfg.Limits.CallsMax, "calls-max", 0,
+		"maximum number of concurrent requests that are not pipelined, such as scans (default 4096)")
+	flags.IntVar(&cfg.Limits.WatchesMax, "watches-max", 0, "maximum number of open watches (default 65536)")
+	flags.IntVar(&cfg.WatchHistoryBytes, "watch-history-bytes", 0,
+		"`bytes` of recent changes that each replica keeps for watches; negative: disable watches (default 8MiB)")
 }

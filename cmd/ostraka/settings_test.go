@@ -21,17 +21,27 @@ func settled(t *testing.T, file string, env map[string]string, args ...string) (
 	flags.Bool("pprof", false, "")
 	flags.Bool("json", false, "")
 	settings(flags, "data-dir", "peers", "wait", "count", "pprof")
+	checkNumbers(flags)
 	if file != "" {
-		path := filepath.Join(t.TempDir(), "config.toml")
-		if err := os.WriteFile(path, []byte(file), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		args = append(args, "--config", path)
+		args = append(args, "--config", configFile(t, file))
 	}
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	return flags, settle(flags, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
+	known := []string{"count", "data-dir", "peers", "pprof", "wait"}
+	_, err := applySettings(flags, known, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
+	return flags, err
+}
+
+func noEnv(string) (string, bool) { return "", false }
+
+func configFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "ostraka.toml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 func TestPrecedence(t *testing.T) {
@@ -51,6 +61,9 @@ func TestPrecedence(t *testing.T) {
 		{"each by itself", "count = 3", map[string]string{"OSTRAKA_WAIT": "2s"}, []string{"--data-dir=flag"}, "flag [d] 2s 3 false"},
 		{"a flag given with its default stands", file, env, []string{"--data-dir=default"}, "default [e1,e2] 2s 2 false"},
 		{"underscores in the file", "data_dir = 'file'", nil, nil, "file [d] 1s 1 false"},
+		{"numbers in the file", "wait = 2.5\ncount = 1e6", nil, nil, "default [d] 2.5s 1000000 false"},
+		{"BOM and CRLF", "\ufeffcount = 3\r\nwait = 4\r\n", nil, nil, "default [d] 4s 3 false"},
+		{"UTF-16", "\xff\xfec\x00o\x00u\x00n\x00t\x00=\x003\x00", nil, nil, "default [d] 1s 3 false"},
 		{"--json is no setting", "", map[string]string{"OSTRAKA_JSON": "true"}, nil, "default [d] 1s 1 false"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -75,10 +88,13 @@ func TestSettingsAreRefused(t *testing.T) {
 		env        map[string]string
 		want       string
 	}{
-		{"unknown key", "data-dirr = 'x'", nil, `unknown key "data-dirr"`},
+		{"unknown key", "data-dirr = 'x'", nil, `unknown key "data-dirr": did you mean "data-dir"?`},
 		{"a flag that is no setting", "json = true", nil, `unknown key "json"`},
 		{"a file that names a file", "config = 'x'", nil, `unknown key "config"`},
-		{"a table", "[server]\nid = 'n1'", nil, `unknown key "server"`},
+		{"a table", "[server]\nid = 'n1'", nil, `key "server": tables are not supported`},
+		{"a fraction", "count = 1.5", nil, "expected a whole number"},
+		{"a huge float", "count = 1e30", nil, "out of range"},
+		{"infinity", "wait = inf", nil, "expected seconds"},
 		{"twice", "data-dir = 'x'\ndata_dir = 'y'", nil, `"data-dir" and "data_dir" are the same key`},
 		{"wrong type", "count = 'many'", nil, `key "count"`},
 		{"list of numbers", "peers = [1]", nil, `key "peers"`},
@@ -131,5 +147,34 @@ func TestServerSettings(t *testing.T) {
 		if cmd.Flags().Lookup(name) == nil {
 			t.Errorf("there is no --%s", name)
 		}
+	}
+}
+
+func TestClientsAcceptTheServersFile(t *testing.T) {
+	for file, want := range map[string]string{
+		"data-dir = 'data/n1'\nmax-memory = '4GiB'":      defaultEndpoint,
+		"listen = 'node1:7500'":                          "node1:7500",
+		"listen = '0.0.0.0:7500'":                        "127.0.0.1:7500",
+		"listen = '[::]:7500'\nadvertise = 'node1:7600'": "node1:7600",
+		"listen = 'node1:7500'\nendpoints = ['node2:1']": "node2:1",
+		"base_port = 9000":                               "127.0.0.1:9000",
+	} {
+		f := newFake()
+		got := f.ostraka(t, "", nil, "set", "k", "v", "--config", configFile(t, file))
+		if got.code != 0 || got.errOut != "" || strings.Join(f.reached.endpoints, ",") != want {
+			t.Errorf("%q: %+v, reached %v, want %s", file, got, f.reached.endpoints, want)
+		}
+	}
+	f := newFake()
+	env := map[string]string{"OSTRAKA_ENDPOINTS": "env:1", "OSTRAKA_CONFIG": configFile(t, "listen = 'node1:7500'")}
+	if f.ostraka(t, "", env, "get", "k"); strings.Join(f.reached.endpoints, ",") != "env:1" {
+		t.Errorf("the file overrode the environment: %v", f.reached.endpoints)
+	}
+	if got := f.ostraka(t, "", nil, "get", "k", "--config", configFile(t, "colour = 1")); got.code != exitUsage {
+		t.Errorf("a key that no command knows: %+v", got)
+	}
+	got := f.ostraka(t, "", nil, "server", "--config", configFile(t, "shards = 8\ntimeout = 3"))
+	if !strings.Contains(got.errOut, "key=shards") || strings.Contains(got.errOut, "timeout") {
+		t.Errorf("a server should warn of dev's keys only: %+v", got)
 	}
 }

@@ -17,11 +17,13 @@ func FuzzServerConfiguration(f *testing.F) {
 		if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		flags := (&app{}).serverCommand().Flags()
+		cmd := (&app{}).serverCommand()
+		flags := cmd.Flags()
+		checkNumbers(flags)
 		if err := flags.Set(flagConfig, path); err != nil {
 			t.Fatal(err)
 		}
-		if err := settle(flags, func(string) (string, bool) { return "", false }); err != nil && !isUsage(err) {
+		if _, err := applySettings(flags, fileKeys(cmd), noEnv); err != nil && !isUsage(err) {
 			t.Errorf("no mistake of the user: %v", err)
 		}
 	})

@@ -13,17 +13,16 @@ func (a *app) upgradeCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "upgrade",
-		Short: "Use what came with a newer build, once all nodes have it",
-		Long: `Raises the cluster's format level to the highest that its nodes support. Nodes write logs, snapshots and messages so that
-every node of that level can read them, whatever they could do themselves: features that need a newer level are refused until then.
+		Short: "Raise the format level after upgrading all nodes",
+		Long: `Raises the cluster's format level to the highest that all of its nodes support. Until then, nodes write logs,
+snapshots and messages in the old format, and features that need the new one are refused.
 
-It is the last step of an upgrade, after each node was started with the newer build, and can't be taken back: a node of an
-older build stops at what it can't read. Refused where a node can't be reached, or is older than the others; the error names it, and
-nothing is done.`,
+Run it as the last step of an upgrade, once every node runs the new build. It cannot be undone: older builds cannot read
+the new format. If a node is unreachable or runs an older build than the others, the error names it and nothing changes.`,
 		Example: "  ostraka cluster upgrade\n  ostraka cluster upgrade --json",
 		Args:    cobra.NoArgs,
 	}
-	c.flags(cmd, "the answer")
+	c.flags(cmd, "the response")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, admin, end, err := c.admin(cmd.Context())

@@ -30,22 +30,25 @@ func (a *app) slotsCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "slots",
-		Short: "Show what shards and slots hold, and how often they are read and written",
-		Long: `Shows each shard, and the slots that are used most. Reads and writes are those a second, counted over five seconds; reads are
-estimated from samples of one in 64.`,
+		Short: "Show the size and traffic of shards and slots",
+		Long: `Shows every shard and the busiest slots. Reads and writes are per second, over the last five seconds. Reads are
+estimated by sampling one in 64.`,
 		Example: `  ostraka cluster slots
   ostraka cluster slots --top 20 --by bytes
   ostraka cluster slots --json | jq '.slots | max_by(.writes_per_second)'`,
 		Args: cobra.NoArgs,
 	}
-	c.flags(cmd, "the answer")
-	cmd.Flags().IntVar(&top, "top", 10, "slots to list")
-	cmd.Flags().StringVar(&by, "by", "use", "what to list them by: use, keys or bytes")
+	c.flags(cmd, "the response")
+	cmd.Flags().IntVar(&top, "top", 10, "number of slots to list")
+	cmd.Flags().StringVar(&by, "by", "use", "sort `order`: use, keys or bytes")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		order, ok := orders[by]
-		if !ok || top < 0 {
-			return usagef("--by is use, keys or bytes, and --top at least 0")
+		if !ok {
+			return usagef("--by is use, keys or bytes, not %q", by)
+		}
+		if top < 0 {
+			return usagef("--top must not be negative")
 		}
 		return a.withUsage(cmd.Context(), c, true, 0, func(u *client.Usage) error {
 			if asJSON {
@@ -73,7 +76,7 @@ func (a *app) withUsage(ctx context.Context, c connection, slots bool, keys int,
 		return err
 	}
 	if len(u.Silent) > 0 {
-		a.say("no answer from %s: what they know is missing", strings.Join(u.Silent, ", "))
+		a.say("no response from %s: the figures are incomplete", strings.Join(u.Silent, ", "))
 	}
 	return show(u)
 }
@@ -120,19 +123,22 @@ func (a *app) hotkeysCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "hotkeys",
-		Short: "Show the keys that are used most, and the largest ones",
-		Long: `The hottest keys are those of the last five seconds, found in samples of one use in 64: a key that gets more than a hundredth of its shard's
-uses is among them, unless it is longer than 1 KiB. ± is by how much reads and writes together may be too high. The largest keys, 16 of
-each shard at most, are known from writes, and made complete as nodes compare their replicas (every ten minutes, less often with millions of keys).`,
+		Short: "Show the most used and the largest keys",
+		Long: `Shows the hottest keys of the last five seconds, estimated by sampling one request in 64. Any key of up to
+1 KiB that gets more than 1% of its shard's requests is found. The ± column bounds how far reads plus writes are
+overestimated.
+
+Also shows the largest keys, at most 16 per shard. Nodes learn of them from writes and from the background comparison of
+replicas, which covers all keys about every ten minutes, or less often with millions of keys.`,
 		Example: "  ostraka hotkeys\n  ostraka hotkeys --top 3 --json",
 		Args:    cobra.NoArgs,
 	}
-	c.flags(cmd, "the answer")
-	cmd.Flags().IntVar(&top, "top", 10, "keys to list of each kind, up to 128")
+	c.flags(cmd, "the response")
+	cmd.Flags().IntVar(&top, "top", 10, "number of keys in each list, up to 128")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if top < 1 {
-			return usagef("--top is at least 1")
+		if err := inRange("top", top, 1, 128); err != nil {
+			return err
 		}
 		return a.withUsage(cmd.Context(), c, false, top, func(u *client.Usage) error { return a.printHotKeys(u, asJSON) })
 	}

@@ -26,21 +26,21 @@ func (a *app) verifyCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Compare the replicas of all shards, by what each has in memory",
-		Long: `Compares the replicas of each shard at one and the same index of its log, a few slots at a time, by checksums that each counts
-anew in its memory: so replicas that have come to differ are found, and bits that have flipped. Nodes do the same by themselves in the
-background; this command does it now, with up to half a core of each node. Clients may go on.
+		Short: "Check that the replicas of each shard hold the same data",
+		Long: `Compares checksums of the replicas' memory at the same log index, a few slots at a time. This finds diverged
+replicas and flipped bits. Nodes do the same slowly in the background; this command does it now, using up to half a core on
+each node. Clients can keep working.
 
-A replica that differs from a majority of its shard's voters, twice in a row, is stopped and replaced by a fresh one, if the others
-can do without it. Where there is no such majority nobody can tell who is right: it is only reported.
+A replica that differs from the majority twice in a row is stopped and replaced, unless it is required for quorum. Without
+a majority that agrees, the difference is only reported.
 
-Exit status: 0: all were compared, and are equal; 1: some differ; 5: none differ, but some could not be compared.`,
+Exits with 0 if all replicas are equal, 1 if some differ, and 5 if none differ but some could not be compared.`,
 		Example: `  ostraka cluster verify
   ostraka cluster verify --shard 3 --json | jq '.[].differences'`,
 		Args: cobra.NoArgs,
 	}
-	c.flags(cmd, "each few slots")
-	cmd.Flags().UintSliceVar(&shards, "shard", nil, "only this shard; may be repeated")
+	c.flags(cmd, "each request")
+	cmd.Flags().UintSliceVar(&shards, "shard", nil, "compare only this shard; repeatable")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		admin, err := client.NewAdmin(c.endpoints, client.WithTimeout(c.timeout))
@@ -68,9 +68,9 @@ func (a *app) verify(ctx context.Context, admin *client.Admin, only []uint, asJS
 	}
 	switch {
 	case len(status.Shards) == 0:
-		return fmt.Errorf("%w: it has no shards to compare", client.ErrNotBootstrapped)
-	case len(only) > len(wanted):
-		return usagef("--shard names a shard that isn't there; `ostraka cluster status` shows them")
+		return fmt.Errorf("%w: there are no shards to compare", client.ErrNotBootstrapped)
+	case len(slices.Compact(slices.Sorted(slices.Values(only)))) > len(wanted):
+		return usagef("--shard: no such shard; `ostraka cluster status` lists them")
 	}
 	bar := a.newProgress("comparing replicas", max(bytes, 1))
 	defer bar.end()

@@ -47,7 +47,7 @@ func (a *app) versionCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:     "version",
-		Short:   "Print what this binary was built from",
+		Short:   "Print the version and build information",
 		Example: "  ostraka version\n  ostraka version --json",
 		Args:    cobra.NoArgs,
 	}
@@ -59,7 +59,7 @@ func (a *app) versionCommand() *cobra.Command {
 		}
 		commit := orDash(b.Commit)
 		if b.Modified {
-			commit += " with changes"
+			commit += " (modified)"
 		}
 		return a.print(fmt.Sprintf("ostraka %s\ncommit %s\n%s %s\nformat level %d", b.Version, commit, b.Go, b.Platform, b.FormatLevel))
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -21,9 +22,9 @@ var errRotten = errors.New("the log is damaged")
 func (a *app) walCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wal",
-		Short: "Look at a node's write-ahead log, offline",
-		Long: `Reads the write-ahead log in a node's data directory, or in a copy of its wal/ folder, and changes nothing. Beside
-a running node it works too, but may take what is just being written for a write that was cut off.`,
+		Short: "Inspect a node's write-ahead log offline",
+		Long: `Reads the write-ahead log in a data directory, or in a copy of its wal/ folder, and changes nothing. It also
+works while the node runs, but may then report a write in progress as torn.`,
 		Example: `  ostraka wal verify /var/lib/ostraka
   ostraka wal dump /var/lib/ostraka --shard 2`,
 		Args: noSuchCommand,
@@ -37,12 +38,11 @@ func (a *app) walVerifyCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR",
-		Short: "Read all of a log and report damage by file and offset",
-		Long: `Reads every frame, checks it, and prints what the log holds of each replica and what is wrong with it.
+		Short: "Check a log and report corruption by file and offset",
+		Long: `Checks every frame, and prints what the log holds for each replica and any problems.
 
-A write that a crash cut off, at the end of a log that was not closed, is no damage: nothing of it was acknowledged.
-Anything else that doesn't check is rot; the replicas that may have lost something by it are named, and don't start.
-Exit code 1 if there is rot.`,
+A torn write at the end of a log that was not closed is harmless: it was never acknowledged. Any other bad frame is
+corruption. The replicas that may have lost entries to it are listed, and will not start. Exits with 1 on corruption.`,
 		Example: `  ostraka wal verify /var/lib/ostraka
   ostraka wal verify ./copy-of-wal --json`,
 		Args: cobra.ExactArgs(1),
@@ -76,7 +76,7 @@ Exit code 1 if there is rot.`,
 // sayHeld warns that a node is using what is about to be read.
 func (a *app) sayHeld(dir string) {
 	if pid, held := wal.HeldBy(dir); held {
-		a.say("a running node (pid %d) holds this directory: what it is just writing may look cut off", pid)
+		a.say("a running node (pid %d) holds this directory: a write in progress may look torn", pid)
 	}
 }
 
@@ -100,12 +100,12 @@ func (a *app) printReport(r *wal.Report) error {
 			one.Segments, readableBytes(uint64(one.Live)), readableBytes(uint64(max(one.Dead, 0))), state)
 	}
 	for _, p := range r.Problems {
-		what := "ROT"
+		what := "CORRUPT"
 		switch {
 		case p.Torn:
-			what = "cut off"
+			what = "torn write"
 		case p.Judged:
-			what = "ROT, known to the node"
+			what = "CORRUPT, already detected by the node"
 		}
 		fmt.Fprintf(t, "\n%s: %s at offset %d: %s\n", what, p.Path, p.Offset, p.Reason)
 	}
@@ -189,25 +189,31 @@ func (a *app) walDumpCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dump DIR",
 		Short: "Print a log's frames in order",
-		Long: `Prints one line for each frame: the segment's number and the offset in it, the kind, the replica, index and term.
-Marks name the segment (as term) and offset (as index) up to which their writer knew the log to be durable.`,
+		Long: `Prints one line per frame: segment number and offset, kind, replica, index and term. In a frame of kind mark,
+term and index are the segment and offset up to which the log was known to be durable.`,
 		Example: `  ostraka wal dump /var/lib/ostraka --shard 2 --from 1000 --to 1010
   ostraka wal dump /var/lib/ostraka --kind record
   ostraka wal dump /var/lib/ostraka --json --data | jq .`,
 		Args: cobra.ExactArgs(1),
 	}
 	flags := cmd.Flags()
-	flags.Int64Var(&f.shard, "shard", -1, "only frames of this shard; 0 is the meta group; -1: all")
-	flags.Uint64Var(&f.replica, "replica", 0, "only frames of this replica id; 0: all")
+	flags.Int64Var(&f.shard, "shard", -1, "only frames of this shard; 0 is the meta group (default all)")
+	flags.Uint64Var(&f.replica, "replica", 0, "only frames of this replica `id`")
 	flags.StringSliceVar(&f.kinds, "kind", nil, "only frames of these `kinds`: "+strings.Join(wal.Kinds(), ", "))
-	flags.Uint64Var(&f.from, "from", 0, "only indexes from this on")
-	flags.Uint64Var(&f.to, "to", 0, "only indexes up to this; 0: no bound")
-	flags.BoolVar(&withData, "data", false, "print what entries and records hold")
+	flags.Uint64Var(&f.from, "from", 0, "first log `index` to print")
+	flags.Uint64Var(&f.to, "to", 0, "last log `index` to print")
+	flags.BoolVar(&withData, "data", false, "print the contents of entries and records")
 	flags.BoolVar(&asJSON, "json", false, "print a JSON object for each frame")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if err := inRange("shard", f.shard, -1, math.MaxUint32); err != nil {
+			return err
+		}
+		if f.to != 0 && f.to < f.from {
+			return usagef("--to must not be less than --from")
+		}
 		for _, kind := range f.kinds {
 			if !slices.Contains(wal.Kinds(), kind) {
-				return usagef("there are no frames of kind %q: want %s", kind, strings.Join(wal.Kinds(), ", "))
+				return usagef("unknown frame kind %q: expected %s", kind, strings.Join(wal.Kinds(), ", "))
 			}
 		}
 		dir, err := wal.DirOf(nil, args[0])
@@ -252,7 +258,7 @@ func (a *app) printFrame(f *wal.Frame, withData bool) error {
 	}
 	line := fmt.Sprintf("%d:%d\t%s\t%s\tindex %d term %d", f.Segment, f.Offset, f.Kind, who, f.Index, f.Term)
 	if f.Name != "" {
-		line += " " + f.Name
+		line += " " + printable([]byte(f.Name))
 	}
 	if len(f.Data) > 0 {
 		line += fmt.Sprintf("\t%d bytes", len(f.Data))

@@ -3,9 +3,11 @@ package dev
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -30,6 +32,9 @@ const (
 	portHTTP     = 1
 )
 
+// NodesMax is the number of nodes that there are ports for.
+const NodesMax = 65535 / portsPerNode
+
 // Node is a node to run.
 type Node struct {
 	ID, DataDir string
@@ -41,7 +46,7 @@ type Node struct {
 func Plan(dir string, nodes, basePort int) ([]Node, error) {
 	last := basePort + portsPerNode*nodes - 1
 	if nodes < 1 || basePort < 1 || last > 65535 {
-		return nil, fmt.Errorf("%w: %d nodes from port %d on need ports up to %d", ErrPort, nodes, basePort, last)
+		return nil, fmt.Errorf("%w: %d nodes starting at port %d need ports up to %d", ErrPort, nodes, basePort, last)
 	}
 	plan := make([]Node, nodes)
 	for i := range plan {
@@ -89,6 +94,8 @@ type Children struct {
 	Args []string
 	// Log receives what the nodes write, line by line, with the node's name before it.
 	Log io.Writer
+	// JSONLog: the nodes log JSON, which names them already. Any other line, as of a crash, is wrapped in a record.
+	JSONLog bool
 
 	mu sync.Mutex
 	// running holds the processes that have not ended, by node id.
@@ -177,7 +184,7 @@ func (c *Children) start(n Node) error {
 	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Env = append(withoutSettings(os.Environ()), c.procs()...)
 	cmd.SysProcAttr = ChildAttributes()
-	out := &prefixer{prefix: []byte("[" + n.ID + "] "), to: c.Log, mu: &c.log}
+	out := &prefixer{node: n.ID, json: c.JSONLog, to: c.Log, mu: &c.log}
 	cmd.Stdout, cmd.Stderr = out, out // the same writer: exec then uses one pipe and one goroutine
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("starting %s: %w", n.ID, err)
@@ -272,10 +279,11 @@ func (c *Children) signal(s syscall.Signal) (ids []string) {
 	return ids
 }
 
-// prefixer puts a prefix before every line.
+// prefixer adds the name of a node to every line.
 type prefixer struct {
-	prefix []byte
-	to     io.Writer
+	node string
+	json bool
+	to   io.Writer
 	// mu guards to, which the prefixers of all nodes share.
 	mu   *sync.Mutex
 	rest []byte
@@ -311,5 +319,12 @@ func (p *prefixer) flush() {
 func (p *prefixer) line(text []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprintf(p.to, "%s%s\n", p.prefix, text)
+	switch {
+	case !p.json:
+		fmt.Fprintf(p.to, "[%s] %s\n", p.node, text)
+	case bytes.HasPrefix(text, []byte("{")) && json.Valid(text):
+		fmt.Fprintf(p.to, "%s\n", text)
+	default:
+		slog.New(slog.NewJSONHandler(p.to, nil)).Error(string(text), "node", p.node)
+	}
 }

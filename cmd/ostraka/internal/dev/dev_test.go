@@ -248,11 +248,21 @@ func TestClaim(t *testing.T) {
 
 func TestPrefixerCutsEndlessLines(t *testing.T) {
 	l := newLog()
-	p := &prefixer{prefix: []byte("[n1] "), to: l, mu: new(sync.Mutex)}
+	p := &prefixer{node: "n1", to: l, mu: new(sync.Mutex)}
 	for range 3 {
 		p.Write([]byte(strings.Repeat("x", lineMax/2)))
 	}
 	if cap(p.rest) > 4*lineMax || !strings.HasPrefix(l.String(), "[n1] xxx") {
 		t.Errorf("holds %d bytes, logged %d", cap(p.rest), len(l.String()))
+	}
+}
+
+func TestJSONLogWrapsOtherLines(t *testing.T) {
+	l := newLog()
+	p := &prefixer{node: "n1", json: true, to: l, mu: new(sync.Mutex)}
+	p.Write([]byte(`{"msg":"up"}` + "\npanic: boom\n"))
+	first, second, _ := strings.Cut(l.String(), "\n")
+	if first != `{"msg":"up"}` || !strings.HasSuffix(second, `"level":"ERROR","msg":"panic: boom","node":"n1"}`+"\n") {
+		t.Errorf("got %s", l.String())
 	}
 }

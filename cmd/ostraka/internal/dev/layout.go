@@ -16,7 +16,7 @@ import (
 )
 
 // ErrLayout: the data directory holds something else than the cluster that was asked for.
-var ErrLayout = errors.New("the data directory does not fit")
+var ErrLayout = errors.New("the data directory does not match")
 
 // layoutFormat is the version of the layout file. One of another version is refused.
 const layoutFormat = 1
@@ -50,7 +50,8 @@ func Claim(dir string, wanted Layout, defaultNodes int) (Layout, error) {
 		return Layout{}, err
 	}
 	if len(entries) > 0 {
-		return Layout{}, fmt.Errorf("%w: %s holds %s and more, but no cluster of `ostraka dev`", ErrLayout, dir, entries[0].Name())
+		return Layout{}, fmt.Errorf("%w: %s was not created by `ostraka dev` and contains %s",
+			ErrLayout, dir, entries[0].Name())
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return Layout{}, err
@@ -69,14 +70,14 @@ func resumed(dir string, data []byte, wanted Layout) (Layout, error) {
 	}
 	switch {
 	case have.Format != layoutFormat:
-		return Layout{}, fmt.Errorf("%w: %s is of format %d, this program knows %d", ErrLayout, dir, have.Format, layoutFormat)
+		return Layout{}, fmt.Errorf("%w: %s has format %d, expected %d", ErrLayout, dir, have.Format, layoutFormat)
 	case !have.Bootstrapped: // what the first start asked for may have been refused, and can still be put right
 		have.Nodes, have.Shards = cmp.Or(wanted.Nodes, have.Nodes), cmp.Or(wanted.Shards, have.Shards)
 		return have, have.Save(dir)
 	case wanted.Nodes != 0 && wanted.Nodes != have.Nodes:
 		return Layout{}, fmt.Errorf("%w: %s holds a cluster of %d nodes, not %d", ErrLayout, dir, have.Nodes, wanted.Nodes)
 	case wanted.Shards != 0 && wanted.Shards != have.Shards:
-		return Layout{}, fmt.Errorf("%w: the cluster in %s was made with --shards %d, not %d", ErrLayout, dir, have.Shards, wanted.Shards)
+		return Layout{}, fmt.Errorf("%w: the cluster in %s was created with --shards %d, not %d", ErrLayout, dir, have.Shards, wanted.Shards)
 	}
 	return have, nil
 }
