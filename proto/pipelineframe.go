@@ -3,6 +3,7 @@ package ostrakapb
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc/encoding"
 	grpcproto "google.golang.org/grpc/encoding/proto"
@@ -67,21 +68,65 @@ func (pipelineBuffers) Put(b *[]byte) { FreePipelineBuffer(b) }
 // Codec is gRPC's protobuf codec with buffers of its own, which takes a *PipelineFrame as it is, and tells when a *Counted has gone.
 type Codec struct{}
 
-// Counted is a message that its sender keeps account of. Gone is called once, when gRPC has sent it or let go of it.
+// Counted is a message whose sender accounts for the memory that it takes until it is sent.
 type Counted struct {
 	proto.Message
+	// Gone is called once, when gRPC has sent the message or dropped it.
 	Gone func()
+	// Cancelled is the Done channel of the stream's own context. Without it, Gone may never be called for a stream
+	// that is cancelled while the message is being sent.
+	Cancelled <-chan struct{}
 }
 
-// goneBuffers takes back the buffer of one Counted.
-type goneBuffers struct {
+// countedBuffer is the encoded form of a Counted.
+//
+// gRPC puts a buffer back into its pool once it is written, or when its stream is cleaned up. But a frame that reaches
+// the connection's writer after that cleanup is dropped without being freed (loopyWriter.preprocessData). The stream's
+// context is cancelled before the cleanup is queued, and the first Free comes after the frame is queued and before the
+// stream ends normally. So if the context is live at the first Free, the frame is ahead of any cleanup and will be
+// put back. Otherwise it will never be sent, and counts as gone.
+type countedBuffer struct {
+	mem.Buffer
+	cancelled <-chan struct{}
+	gone      func() // idempotent
+	freed     atomic.Bool
+}
+
+// Free implements mem.Buffer.
+func (b *countedBuffer) Free() {
+	if !b.freed.Swap(true) {
+		select {
+		case <-b.cancelled:
+			b.gone()
+		default:
+		}
+	}
+	b.Buffer.Free()
+}
+
+// countedPool reports when the buffer of one Counted is put back.
+type countedPool struct {
 	mem.BufferPool
 	gone func()
 }
 
-func (g goneBuffers) Put(b *[]byte) {
-	g.BufferPool.Put(b)
-	g.gone()
+func (p countedPool) Put(b *[]byte) {
+	p.BufferPool.Put(b)
+	p.gone()
+}
+
+func (c *Counted) encode() (mem.BufferSlice, error) {
+	if mem.IsBelowBufferPoolingThreshold(proto.Size(c.Message)) { // gRPC never puts small buffers back
+		defer c.Gone()
+		return encodeMessage(c.Message, Buffers)
+	}
+	gone := sync.OnceFunc(c.Gone)
+	data, err := encodeMessage(c.Message, countedPool{Buffers, gone})
+	if err != nil {
+		return nil, err
+	}
+	data[0] = &countedBuffer{Buffer: data[0], cancelled: c.Cancelled, gone: gone}
+	return data, nil
 }
 
 var _ encoding.CodecV2 = Codec{}
@@ -97,11 +142,7 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 		v.buffers = nil
 		return out, nil
 	case *Counted:
-		if mem.IsBelowBufferPoolingThreshold(proto.Size(v.Message)) { // nobody takes back what is so small
-			defer v.Gone()
-			return encodeMessage(v.Message, Buffers)
-		}
-		return encodeMessage(v.Message, goneBuffers{Buffers, v.Gone})
+		return v.encode()
 	case proto.Message:
 		return encodeMessage(v, Buffers)
 	}

@@ -32,7 +32,7 @@ type roomyAddr struct {
 
 // makeRoom waits until there is room for an answer, and returns it in a form that gives the room back once it is sent or dropped. again makes the answer to a
 // read once more; nil: it was a write. Errors: the context's, and those of again.
-func makeRoom(ctx context.Context, answer any, again func() (any, error)) (any, error) {
+func makeRoom(ctx context.Context, cancelled <-chan struct{}, answer any, again func() (any, error)) (any, error) {
 	from, known := peer.FromContext(ctx)
 	if !known {
 		return answer, nil
@@ -65,7 +65,7 @@ func makeRoom(ctx context.Context, answer any, again func() (any, error)) (any, 
 			}
 		}
 	}
-	return &ostrakapb.Counted{Message: answer.(proto.Message), Gone: gone}, nil
+	return &ostrakapb.Counted{Message: answer.(proto.Message), Gone: gone, Cancelled: cancelled}, nil
 }
 
 // leaveOutValues has the reads of a batch asked for again.

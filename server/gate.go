@@ -31,6 +31,7 @@ type gate struct {
 }
 
 func (g *gate) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	cancelled := ctx.Done() // the stream's: the timeout below ends before the response is sent
 	if _, given := ctx.Deadline(); !given {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, g.limits.RequestTimeout)
@@ -44,7 +45,7 @@ func (g *gate) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	if readsOnly(req) {
 		again = func() (any, error) { return g.call(ctx, req, info, handler) }
 	}
-	return makeRoom(ctx, resp, again) // the call is done, and keeps no other from its place
+	return makeRoom(ctx, cancelled, resp, again) // the call is done, and keeps no other from its place
 }
 
 func (g *gate) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
