@@ -8,10 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/latency"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -35,14 +37,15 @@ func (s *kvService) Batch(ctx context.Context, r *ostrakapb.BatchRequest) (*ostr
 	}
 	b := &batch{ctx: ctx, kv: s, results: make([]*ostrakapb.OpResult, len(r.GetOps())), left: len(r.GetOps()),
 		done: make(chan struct{}), room: answerRoom{max: int64(limits.BatchBytesMax)}}
-	c := newCalls(s, b)
+	c := newCalls(ctx, s, b)
 	if err := c.begin(ctx); err != nil {
 		return nil, err
 	}
+	b.received = c.received
 	deadline, _ := ctx.Deadline()
 	for i, op := range r.GetOps() {
 		if err := b.add(c, i, r.GetHeader(), op, deadline); err != nil {
-			b.refuse(uint64(i), err)
+			b.refuse(uint64(i), s.durations.ofOp(op), err)
 		}
 	}
 	b.writes = c.pending()
@@ -53,9 +56,10 @@ func (s *kvService) Batch(ctx context.Context, r *ostrakapb.BatchRequest) (*ostr
 
 // batch is one running Batch call.
 type batch struct {
-	ctx  context.Context
-	kv   *kvService
-	room answerRoom
+	ctx      context.Context
+	kv       *kvService
+	room     answerRoom
+	received time.Time
 	// writes are those that were set going. Each is the group's until it is answered.
 	writes []*raftfsm.Write
 	// reading joins the goroutines that read; panicked is what one of them met.
@@ -66,6 +70,7 @@ type batch struct {
 	// results has one for each operation, in order; left counts those that are missing.
 	results []*ostrakapb.OpResult
 	left    int
+	tally   latency.Tally
 	// done is closed, once, when none is missing, or one won't come.
 	done     chan struct{}
 	finished bool
@@ -99,6 +104,7 @@ func (b *batch) wait() []*ostrakapb.OpResult {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.tally.Flush()
 	results := b.results
 	b.results = nil // what still comes is too late
 	return results
@@ -111,18 +117,19 @@ func (b *batch) giveUp() {
 		if w.Withdraw() {
 			err = fmt.Errorf("%w: %w", raftfsm.ErrDeadline, b.ctx.Err())
 		}
-		b.refuse(w.Number, err)
+		b.refuse(w.Number, b.kv.durations.byKind[w.Op.Kind], err)
 	}
 }
 
 // put notes an operation's result, unless it has one.
-func (b *batch) put(number uint64, result *ostrakapb.OpResult) {
+func (b *batch) put(number uint64, method *latency.Method, code codes.Code, result *ostrakapb.OpResult) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.results == nil || b.results[number] != nil {
 		return
 	}
 	b.results[number] = result
+	b.tally.Add(method, code, b.received)
 	b.left--
 	b.finishLocked(b.left == 0)
 }
@@ -140,19 +147,19 @@ func (b *batch) finishLocked(over bool) {
 	}
 }
 
-// refuse implements answers.
-func (b *batch) refuse(number uint64, err error) {
-	b.put(number, &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Error{Error: b.kv.explain.detail(err)}})
+func (b *batch) refuse(number uint64, method *latency.Method, err error) {
+	code, detail := b.kv.explain.explain(err)
+	b.put(number, method, code, &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Error{Error: detail}})
 }
 
 // wrote implements answers.
 func (b *batch) wrote(id shard.ID, writes []*raftfsm.Write, _ bool) {
 	for _, w := range writes {
 		if err := ended(id, w); err != nil {
-			b.refuse(w.Number, err)
+			b.refuse(w.Number, b.kv.durations.byKind[w.Op.Kind], err)
 			continue
 		}
-		b.put(w.Number, resultOf(&w.Op, w.Result))
+		b.put(w.Number, b.kv.durations.byKind[w.Op.Kind], codes.OK, resultOf(&w.Op, w.Result))
 	}
 }
 
@@ -169,16 +176,16 @@ func (b *batch) read(group *readGroup) {
 		from, err := openReader(b.ctx, group.shard, group.replica, group.demand)
 		for i, r := range group.reads {
 			if err != nil {
-				b.refuse(r.number, err)
+				b.refuse(r.number, b.kv.durations.ofRead(&r), err)
 				continue
 			}
 			from.warm(group, i)
 			result, readErr := b.readOne(&from, &r)
 			if readErr != nil {
-				b.refuse(r.number, readErr)
+				b.refuse(r.number, b.kv.durations.ofRead(&r), readErr)
 				continue
 			}
-			b.put(r.number, result)
+			b.put(r.number, b.kv.durations.ofRead(&r), codes.OK, result)
 		}
 	})
 }

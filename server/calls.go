@@ -24,6 +24,9 @@ type calls struct {
 	kv      *kvService
 	answers answers
 
+	// cluster is the one that the caller expects; received is when the current message arrived.
+	cluster  string
+	received time.Time
 	// routes is the map of the message being added; nil: none is.
 	routes *shard.Map
 	// round counts messages: a lane looks its replica up once in each.
@@ -36,8 +39,6 @@ type calls struct {
 
 // answers takes what became of operations. Each is answered once, by one of these.
 type answers interface {
-	// refuse answers an operation that was not sorted in. From any goroutine.
-	refuse(number uint64, err error)
 	// wrote answers writes of a shard: those that it had taken, from its goroutines, as raftfsm.Receiver is called, or those that it was not given or
 	// did not take.
 	wrote(id shard.ID, writes []*raftfsm.Write, taken bool)
@@ -64,10 +65,11 @@ func (l *lane) Written(writes []*raftfsm.Write) { l.answers.wrote(l.shard, write
 // readGroup is a shard's reads of one level: one confirmation of leadership serves them all. Stale reads that demand nothing are
 // apart from those that may have to wait.
 type readGroup struct {
-	shard   shard.ID
-	demand  raftfsm.Demand // of all together
-	replica replica
-	reads   []keyRead
+	shard    shard.ID
+	demand   raftfsm.Demand // of all together
+	replica  replica
+	reads    []keyRead
+	received time.Time
 }
 
 // keyRead reads a key, or all about it but the value.
@@ -90,14 +92,15 @@ func (g *readGroup) latest() time.Time {
 	return latest
 }
 
-func newCalls(kv *kvService, answers answers) *calls {
-	return &calls{kv: kv, answers: answers, lanes: make(map[shard.ID]*lane)}
+func newCalls(ctx context.Context, kv *kvService, answers answers) *calls {
+	return &calls{kv: kv, answers: answers, cluster: expectedCluster(ctx), lanes: make(map[shard.ID]*lane)}
 }
 
 // begin opens a message.
 func (c *calls) begin(ctx context.Context) (err error) {
 	c.round++
-	c.routes, err = c.kv.admit(ctx)
+	c.received = time.Now()
+	c.routes, err = c.kv.admit(ctx, c.cluster)
 	return err
 }
 
@@ -116,7 +119,7 @@ func (c *calls) add(number uint64, client *ostrakapb.Header, op *ostrakapb.Op, d
 		release(w)
 		return 0, err
 	}
-	w.Number, w.Deadline = number, deadline
+	w.Number, w.Deadline, w.Received = number, deadline, c.received
 	return writeRoom(&w.Op), nil
 }
 
@@ -184,7 +187,7 @@ func (c *calls) addRead(r keyRead, asked readRequest, left int) error {
 	}
 	// Room for all that is left where one shard has them all, and the less the more groups there are.
 	reads := append(make([]keyRead, 0, min(left, readsAtOnce)>>len(c.reads)), r)
-	c.reads = append(c.reads, &readGroup{shard: l.shard, demand: d, replica: l.replica, reads: reads})
+	c.reads = append(c.reads, &readGroup{shard: l.shard, demand: d, replica: l.replica, reads: reads, received: c.received})
 	return nil
 }
 

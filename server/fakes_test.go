@@ -121,6 +121,8 @@ type fakeReplica struct {
 	writeErr error
 	readErr  error // of linearizable reads, before anything is read
 	getErr   error
+	// current: the replica can confirm that it has everything its leader has.
+	current bool
 	// changesErr is what Changes fails with.
 	changesErr error
 	// getPanics makes every Get panic, submitPanics every Submit.
@@ -223,7 +225,7 @@ func (r *fakeReplica) open(_ context.Context, d raftfsm.Demand) (reader, error) 
 	if r.readErr != nil && d.Level == raftfsm.Linearizable {
 		return nil, r.readErr
 	}
-	return fakeReader{r.store, r.getErr, r.getPanics, d.Level == raftfsm.Stale}, nil
+	return fakeReader{r.store, r.getErr, r.getPanics, d.Level == raftfsm.Stale, r.current}, nil
 }
 
 type fakeReader struct {
@@ -232,12 +234,13 @@ type fakeReader struct {
 	getErr    error
 	getPanics bool
 	stale     bool
+	current   bool
 }
 
 func (r fakeReader) Warm([][]byte) {}
 func (r fakeReader) OnWait(func()) {}
 func (r fakeReader) Meets(d *raftfsm.Demand) error {
-	if r.store.Version() < d.Seen.Version || d.MaxAge > 0 && d.MaxAge < fakeAge {
+	if r.store.Version() < d.Seen.Version || d.MaxAge > 0 && d.MaxAge < fakeAge && !r.current {
 		return raftfsm.ErrTooOld
 	}
 	return nil
@@ -351,6 +354,7 @@ func serve(t testing.TB, node *fakeNode) *fakeServer {
 	f.grpc = grpc.NewServer(serverOptions(node, f.metrics, slog.New(slog.NewTextHandler(io.Discard, nil)))...)
 	kv, admin := newKVService(node), newAdminService(node, node, node, node)
 	kv.replicas, admin.replicas = f.replicas, f.replicas
+	kv.durations = newOpDurations(f.metrics.requests)
 	f.stopping, f.watches = kv.stopping, kv.watches
 	var background sync.WaitGroup
 	kv.watches.goes = background.Go

@@ -137,7 +137,7 @@ func TestCallsAreCounted(t *testing.T) {
 	for line, want := range map[string]float64{
 		`ostraka_request_errors_total{method="Get",reason="no_leader",service="ostraka.v1.KV"}`:           1,
 		`ostraka_request_errors_total{method="Batch",reason="no_leader",service="ostraka.v1.KV"}`:         2,
-		`ostraka_request_duration_seconds_count{code="Unavailable",method="Get",service="ostraka.v1.KV"}`: 1,
+		`ostraka_request_duration_seconds_count{code="Unavailable",method="Get",service="ostraka.v1.KV"}`: 3,
 		`ostraka_request_duration_seconds_count{code="OK",method="Get",service="ostraka.v1.KV"}`:          2,
 		`ostraka_request_duration_seconds_count{code="OK",method="Batch",service="ostraka.v1.KV"}`:        1,
 		`ostraka_requests_in_flight{method="Get",service="ostraka.v1.KV"}`:                                0,

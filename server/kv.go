@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/metadata"
+
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/latency"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -37,9 +40,10 @@ type kvService struct {
 	// stopping is closed when the node is about to stop: streams tell their clients.
 	stopping chan struct{}
 	// panicked hears of a call of a stream that panicked, count of one that failed; gate does that for the others.
-	panicked func(what string, stack []byte)
-	count    func(*ostrakapb.ErrorDetail)
-	watches  *watchHubs
+	panicked  func(what string, stack []byte)
+	count     func(*ostrakapb.ErrorDetail)
+	watches   *watchHubs
+	durations *opDurations
 	// reads counts for all streams what became of reads that had to wait for room.
 	reads raftfsm.DelayCounts
 }
@@ -47,7 +51,8 @@ type kvService struct {
 func newKVService(node nodeView) *kvService {
 	return &kvService{node: node, replicas: hostReplicas{node}, explain: explainer{node}, stopping: make(chan struct{}),
 		panicked: func(string, []byte) {}, count: func(*ostrakapb.ErrorDetail) {},
-		watches: &watchHubs{goes: func(f func()) { go f() }}}
+		durations: newOpDurations(latency.NewHistogram("unregistered", "")),
+		watches:   &watchHubs{goes: func(f func()) { go f() }}}
 }
 
 // Set implements ostrakapb.KVServer.
@@ -260,18 +265,34 @@ func (r *shardReader) ttl(key []byte, d *raftfsm.Demand) (*ostrakapb.TTLResponse
 
 // admit returns the map to route by, unless the call is too late or the node takes none. A draining node serves each
 // shard until it has handed it over; from then on the shard's replica here names the new leader.
-func (s *kvService) admit(ctx context.Context) (*shard.Map, error) {
+func (s *kvService) admit(ctx context.Context, cluster string) (*shard.Map, error) {
 	if err := overdue(ctx); err != nil {
 		return nil, err
 	}
-	if m := s.node.Map(); m != nil {
-		return m, nil
+	m := s.node.Map()
+	if m == nil {
+		return nil, whyNoMap(s.node)
 	}
-	return nil, whyNoMap(s.node)
+	if own := s.node.ClusterID(); cluster != "" && cluster != own {
+		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, the request is for cluster %.64q",
+			errWrongCluster, s.node.NodeID(), own, cluster)
+	}
+	return m, nil
+}
+
+// errWrongCluster refuses a caller that expects another cluster, such as one that was at this address before.
+var errWrongCluster = errors.New("wrong cluster")
+
+// expectedCluster returns the cluster ID that the caller named, if any.
+func expectedCluster(ctx context.Context) string {
+	if ids := metadata.ValueFromIncomingContext(ctx, ostrakapb.ClusterIDKey); len(ids) > 0 {
+		return ids[0]
+	}
+	return ""
 }
 
 func (s *kvService) route(ctx context.Context, key []byte) (shard.ID, replica, error) {
-	m, err := s.admit(ctx)
+	m, err := s.admit(ctx, expectedCluster(ctx))
 	if err != nil {
 		return 0, nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/latency"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -21,23 +22,20 @@ import (
 type metrics struct {
 	registry *prometheus.Registry
 
-	requests *prometheus.HistogramVec // service, method, code
-	errors   *prometheus.CounterVec   // service, method, reason; operations of batches too
-	inFlight *prometheus.GaugeVec     // service, method; streams too
+	requests *latency.Histogram     // service, method, code
+	errors   *prometheus.CounterVec // service, method, reason; operations of batches too
+	inFlight *prometheus.GaugeVec   // service, method; streams too
 	panics   prometheus.Counter
 
 	connections        prometheus.Gauge
 	refusedConnections prometheus.Counter
 }
 
-// latencyBuckets double from 100 µs, below which only the network is, to over 13 s, above the default deadline.
-var latencyBuckets = prometheus.ExponentialBuckets(100e-6, 2, 18)
-
 func newMetrics(node nodeView) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
-		requests: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "ostraka_request_duration_seconds",
-			Help: "Duration of calls in seconds, by how they ended.", Buckets: latencyBuckets}, []string{"service", "method", "code"}),
+		requests: latency.NewHistogram("ostraka_request_duration_seconds",
+			"Time from the arrival of a request to its response. Each operation of a Batch or Pipeline also counts under its own method."),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "ostraka_request_errors_total",
 			Help: "Calls and operations of batches that failed, by the reason given to the caller."}, []string{"service", "method", "reason"}),
 		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "ostraka_requests_in_flight",
@@ -69,7 +67,7 @@ func (m *metrics) began(fullMethod string) (ended func()) {
 func (m *metrics) ended(fullMethod string, err error, took time.Duration) {
 	service, method := splitMethod(fullMethod)
 	s := status.Convert(err)
-	m.requests.WithLabelValues(service, method, s.Code().String()).Observe(took.Seconds())
+	m.requests.Method(service, method).Observe(s.Code(), took, 1)
 	for _, d := range s.Details() {
 		if detail, ok := d.(*ostrakapb.ErrorDetail); ok {
 			m.errors.WithLabelValues(service, method, reasonLabel(detail)).Inc()

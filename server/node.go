@@ -260,6 +260,7 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 func (n *Node) newGRPCServer() *grpc.Server {
 	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
 	kv := newKVService(n)
+	kv.durations = newOpDurations(n.metrics.requests)
 	kv.panicked, kv.count = n.metrics.pipelinePanic(n.cfg.Logger), n.metrics.pipelineError
 	n.metrics.watchReads(kv.reads.Stats)
 	kv.watches.goes = n.background.Go

@@ -115,8 +115,8 @@ func demandOf(r readRequest) (raftfsm.Demand, error) {
 		return d, fmt.Errorf("%w: read level %d", errUnsupported, r.GetLevel())
 	}
 	switch age := r.GetMaxAgeUs(); {
-	case age < 0 || age > maxAgeMicrosMax:
-		return d, &fieldError{"max_age_us", fmt.Sprintf("want 0 to %d, got %d", maxAgeMicrosMax, age)}
+	case age < 0 || age > microsMax:
+		return d, &fieldError{"max_age_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, age)}
 	case age > 0 && d.Level != raftfsm.Stale:
 		return d, &fieldError{"max_age_us", "is for stale reads"}
 	default:
@@ -125,8 +125,8 @@ func demandOf(r readRequest) (raftfsm.Demand, error) {
 	return d, nil
 }
 
-// maxAgeMicrosMax is what a time.Duration holds.
-const maxAgeMicrosMax = math.MaxInt64 / int64(time.Microsecond)
+// microsMax is what a time.Duration holds.
+const microsMax = math.MaxInt64 / int64(time.Microsecond)
 
 // checkOp says which limit or field keeps an operation from being tried.
 func checkOp(op *store.Op, limits store.Limits) error {

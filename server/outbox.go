@@ -3,9 +3,13 @@ package server
 import (
 	"fmt"
 	"runtime/debug"
+	"time"
+
+	"google.golang.org/grpc/codes"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/latency"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -108,7 +112,8 @@ type answerWriter struct {
 	buf      *[]byte
 	count    int
 	// room is what the answered calls give back.
-	room int
+	room  int
+	tally latency.Tally
 }
 
 func (p *pipeline) newAnswers() *answerWriter {
@@ -117,6 +122,7 @@ func (p *pipeline) newAnswers() *answerWriter {
 
 // write answers a mutation that was carried out.
 func (a *answerWriter) write(w *raftfsm.Write) {
+	a.tally.Add(a.pipeline.kv.durations.byKind[w.Op.Kind], codes.OK, w.Received)
 	if w.Op.Kind == store.OpSet && !w.Op.ReturnPrevious {
 		a.count++
 		*a.buf = ostrakapb.AppendSetAnswer(*a.buf, w.Number, w.Result.Status == store.StatusOK, uint64(w.Result.Version))
@@ -126,11 +132,14 @@ func (a *answerWriter) write(w *raftfsm.Write) {
 }
 
 // read reads a key and answers with what it holds; an error: it has not answered. dst is room for the value, which comes back for the next one.
-func (a *answerWriter) read(from *shardReader, r *keyRead, dst []byte) (_ []byte, err error) {
+func (a *answerWriter) read(from *shardReader, r *keyRead, received time.Time, dst []byte) (_ []byte, err error) {
 	defer func() {
 		if got := recover(); got != nil {
 			a.pipeline.kv.panicked(fmt.Sprint(got), debug.Stack())
 			err = errPanicked
+		}
+		if err == nil {
+			a.tally.Add(a.pipeline.kv.durations.ofRead(r), codes.OK, received)
 		}
 	}()
 	if r.valueless {
@@ -150,8 +159,9 @@ func (a *answerWriter) read(from *shardReader, r *keyRead, dst []byte) (_ []byte
 }
 
 // refuse answers a call that failed.
-func (a *answerWriter) refuse(number uint64, err error) {
-	detail := a.pipeline.kv.explain.detail(err)
+func (a *answerWriter) refuse(number uint64, method *latency.Method, received time.Time, err error) {
+	code, detail := a.pipeline.kv.explain.explain(err)
+	a.tally.Add(method, code, received)
 	a.pipeline.kv.count(detail)
 	a.any(number, &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Error{Error: detail}})
 }

@@ -46,7 +46,7 @@ func (s *kvService) Pipeline(stream grpc.BidiStreamingServer[ostrakapb.PipelineR
 	p := &pipeline{kv: s, ctx: ctx, wake: make(chan struct{}, 1), groups: make(chan *readGroup),
 		held: make(map[shard.ID]*heldRoom)}
 	p.changed = sync.NewCond(&p.mu)
-	p.calls = newCalls(s, p)
+	p.calls = newCalls(ctx, s, p)
 	var sendErr error
 	p.running.Go(func() {
 		if sendErr = p.send(stream, s.stopping); sendErr != nil {
@@ -159,8 +159,8 @@ func (p *pipeline) take(message ostrakapb.RequestReader) error {
 	p.mu.Lock()
 	p.open += message.Calls
 	p.mu.Unlock()
-	now := time.Now()
 	admitted := p.calls.begin(p.ctx)
+	now := p.calls.received
 	for left := message.Calls; left > 0; left-- {
 		c, _, err := message.Next()
 		if err != nil {
@@ -171,7 +171,7 @@ func (p *pipeline) take(message ostrakapb.RequestReader) error {
 			return &fieldError{"pipeline.calls.op", err.Error()}
 		}
 		if admitted != nil {
-			p.refuse(c.Number, admitted)
+			p.refuse(c.Number, op, admitted)
 			continue
 		}
 		p.begin(message.Header, c, op, now, left)
@@ -188,19 +188,24 @@ func (p *pipeline) take(message ostrakapb.RequestReader) error {
 func (p *pipeline) begin(client *ostrakapb.Header, c ostrakapb.Call, op *ostrakapb.Op, now time.Time, left int) {
 	defer func() {
 		if got := recover(); got != nil {
-			p.panicked(c.Number, got)
+			p.kv.panicked(fmt.Sprint(got), debug.Stack())
+			p.refuse(c.Number, op, errPanicked)
 		}
 	}()
 	patience := p.kv.node.Limits().RequestTimeout
+	if c.TimeoutMicros < 0 || c.TimeoutMicros > microsMax {
+		p.refuse(c.Number, op, &fieldError{"timeout_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, c.TimeoutMicros)})
+		return
+	}
 	if c.TimeoutMicros > 0 {
-		patience = time.Duration(min(c.TimeoutMicros, timeoutMicrosMax)) * time.Microsecond
+		patience = time.Duration(c.TimeoutMicros) * time.Microsecond
 	}
 	if set := op.GetSet(); set != nil && p.messageBytes > apartBytes && p.messageBytes > apartParts*(len(set.Key)+len(set.Value)) {
 		set.Key, set.Value = bytes.Clone(set.Key), bytes.Clone(set.Value)
 	}
 	room, err := p.calls.add(c.Number, client, op, now.Add(patience), left)
 	if err != nil {
-		p.refuse(c.Number, err)
+		p.refuse(c.Number, op, err)
 		return
 	}
 	p.added += room
@@ -212,14 +217,6 @@ const (
 	apartBytes = 64 << 10
 	apartParts = 8
 )
-
-// timeoutMicrosMax keeps a deadline within what a time holds.
-const timeoutMicrosMax = int64(24 * time.Hour / time.Microsecond)
-
-func (p *pipeline) panicked(number uint64, what any) {
-	p.kv.panicked(fmt.Sprint(what), debug.Stack())
-	p.refuse(number, errPanicked)
-}
 
 // flush sets going what was added, and waits until there is room for more; an error: the stream has failed.
 func (p *pipeline) flush() error {
@@ -289,7 +286,7 @@ func (p *pipeline) wrote(id shard.ID, writes []*raftfsm.Write, taken bool) {
 		}
 		out.room += writeRoom(&w.Op)
 		if err := ended(id, w); err != nil {
-			out.refuse(w.Number, err)
+			out.refuse(w.Number, p.kv.durations.byKind[w.Op.Kind], w.Received, err)
 		} else {
 			out.write(w)
 		}
@@ -299,6 +296,7 @@ func (p *pipeline) wrote(id shard.ID, writes []*raftfsm.Write, taken bool) {
 }
 
 func (p *pipeline) putWrites(id shard.ID, out *answerWriter, taken bool) {
+	out.tally.Flush()
 	p.mu.Lock()
 	out.room = p.held[id].give(out.room, taken)
 	p.putLocked(out)
@@ -306,15 +304,16 @@ func (p *pipeline) putWrites(id shard.ID, out *answerWriter, taken bool) {
 	p.signal()
 }
 
-// refuse implements answers. The call takes no room.
-func (p *pipeline) refuse(number uint64, err error) {
+// refuse answers a call that was not queued, and so takes no room.
+func (p *pipeline) refuse(number uint64, op *ostrakapb.Op, err error) {
 	out := p.newAnswers()
-	out.refuse(number, err)
+	out.refuse(number, p.kv.durations.ofOp(op), p.calls.received, err)
 	p.put(out)
 }
 
 // put queues answers.
 func (p *pipeline) put(out *answerWriter) {
+	out.tally.Flush()
 	p.mu.Lock()
 	p.putLocked(out)
 	p.mu.Unlock()

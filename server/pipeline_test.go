@@ -336,15 +336,15 @@ func (s *busyStream) SendMsg(m any) error {
 	if s.messages++; answers.Draining || s.messages == 1000 {
 		return errDrainingTold
 	}
-	s.p.refuse(1, errStarting)
+	s.p.refuse(1, new(ostrakapb.Op), errStarting)
 	return err
 }
 
 // A client that never runs out of answers hears as well that the node is about to stop.
 func TestABusyPipelineDrains(t *testing.T) {
-	p := &pipeline{kv: newKVService(newFakeNode(t)), ctx: t.Context(), wake: make(chan struct{}, 1)}
+	p := &pipeline{kv: newKVService(newFakeNode(t)), ctx: t.Context(), calls: new(calls), wake: make(chan struct{}, 1)}
 	p.changed = sync.NewCond(&p.mu)
-	p.refuse(1, errStarting)
+	p.refuse(1, new(ostrakapb.Op), errStarting)
 	s := &busyStream{p: p, stopping: make(chan struct{})}
 	if err := p.send(s, s.stopping); !errors.Is(err, errDrainingTold) || s.messages == 1000 {
 		t.Errorf("after %d messages: %v", s.messages, err)

@@ -75,7 +75,7 @@ func (p *pipeline) answerAtOnce(group *readGroup) bool {
 		return false
 	}
 	read, out := &group.reads[0], p.newAnswers()
-	if _, err := out.read(&from, read, nil); err != nil {
+	if _, err := out.read(&from, read, group.received, nil); err != nil {
 		ostrakapb.FreePipelineBuffer(out.buf)
 		return false
 	}
@@ -102,7 +102,7 @@ func (p *pipeline) answerReads(group *readGroup) (more bool) {
 		done()
 		out := p.newAnswers()
 		for _, r := range group.reads {
-			out.refuse(r.number, err)
+			out.refuse(r.number, p.kv.durations.ofRead(&r), group.received, err)
 			out.room += readRoom(r.key)
 		}
 		p.put(out)
@@ -209,13 +209,13 @@ func (p *pipeline) answer(r *openReads, limit raftfsm.DelayLimit, turn bool) (mo
 	for ; r.answered < len(r.group.reads) && len(*out.buf) < answerMessageBytes; r.answered++ {
 		read := &r.group.reads[r.answered]
 		if late := limit.Refuse(r.queued, read.deadline); late != nil {
-			out.refuse(read.number, &shardError{shard: r.group.shard, err: late})
+			out.refuse(read.number, p.kv.durations.ofRead(read), r.group.received, &shardError{shard: r.group.shard, err: late})
 			refused++
 		} else if turn {
 			r.from.warm(r.group, r.answered)
 			var err error
-			if value, err = out.read(&r.from, read, value[:0]); err != nil {
-				out.refuse(read.number, err)
+			if value, err = out.read(&r.from, read, r.group.received, value[:0]); err != nil {
+				out.refuse(read.number, p.kv.durations.ofRead(read), r.group.received, err)
 			}
 			taken++
 		} else {
@@ -224,6 +224,7 @@ func (p *pipeline) answer(r *openReads, limit raftfsm.DelayLimit, turn bool) (mo
 		out.room += readRoom(read.key)
 	}
 	p.kv.reads.Count(time.Duration(taken)*limit.Waited(), taken, refused)
+	out.tally.Flush()
 	over := r.answered == len(r.group.reads)
 	if over {
 		r.done()

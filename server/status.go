@@ -98,6 +98,7 @@ var statusTable = []statusRow{
 	{is: ErrBootstrapRequest, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "bootstrap"},
 	{is: ErrNodeUnreachable, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
 	{is: ErrConfig, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "address"},
+	{is: errWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrStranger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongNode, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
@@ -157,6 +158,12 @@ func (e explainer) status(err error) error {
 func (e explainer) detail(err error) *ostrakapb.ErrorDetail {
 	row, _ := rowOf(err)
 	return e.detailOf(row, err)
+}
+
+// explain is detail, with the code that status would give.
+func (e explainer) explain(err error) (codes.Code, *ostrakapb.ErrorDetail) {
+	row, _ := rowOf(err)
+	return row.code, e.detailOf(row, err)
 }
 
 // unknownMethod holds for the answer of a node that is too old for a call.

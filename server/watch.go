@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,8 +41,6 @@ const (
 	endBytes = 512
 	// watchOverhead is about what a watch takes beside its keys.
 	watchOverhead = 512
-	// watchCreditMax bounds what a client can say that it has room for.
-	watchCreditMax = 1 << 40
 	// usedKeysMax bounds the keys that one Position tells of. Clients tell 1,024 at most.
 	usedKeysMax = 4096
 )
@@ -69,7 +68,7 @@ func (s *kvService) Position(ctx context.Context, r *ostrakapb.PositionRequest) 
 
 // replicaOf finds a shard's replica here.
 func (s *kvService) replicaOf(ctx context.Context, id shard.ID) (replica, error) {
-	m, err := s.admit(ctx)
+	m, err := s.admit(ctx, expectedCluster(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +97,7 @@ func (s *kvService) Watch(stream grpc.BidiStreamingServer[ostrakapb.WatchRequest
 		return err
 	}
 	defer s.watches.release(hub)
-	w := &watchCall{hub: hub, hubs: s.watches, limits: s.node.Limits(), explain: s.explain, wake: make(chan struct{}, 1),
+	w := &watchCall{ctx: stream.Context(), replica: found, hub: hub, hubs: s.watches, limits: s.node.Limits(), explain: s.explain, wake: make(chan struct{}, 1),
 		all: make(map[uint64]*watch)}
 	w.told.L = &w.mu
 	hub.attach(w)
@@ -112,6 +111,8 @@ func (s *kvService) Watch(stream grpc.BidiStreamingServer[ostrakapb.WatchRequest
 
 // watchCall is one running Watch call.
 type watchCall struct {
+	ctx     context.Context
+	replica replica
 	hub     *watchHub
 	hubs    *watchHubs
 	limits  Limits
@@ -215,6 +216,9 @@ func (s *watchCall) take(r *ostrakapb.WatchRequest) error {
 		}
 	}
 	for _, c := range r.GetCredit() {
+		if c.GetBytes() < 0 {
+			return &fieldError{"credit.bytes", fmt.Sprintf("must not be negative, got %d", c.GetBytes())}
+		}
 		s.lend(c.GetWatch(), c.GetBytes())
 	}
 	if at := r.GetAwait(); at != nil {
@@ -242,6 +246,12 @@ func (s *watchCall) takeDue() (due bool) {
 // create begins a watch. What is wrong with the watch ends it alone; an error is one of the stream's.
 func (s *watchCall) create(c *ostrakapb.WatchCreate) error {
 	w, err := s.newWatch(c)
+	if err == nil {
+		err = s.checkPosition(w.behind)
+	}
+	if errors.Is(err, raftfsm.ErrNotConfirmed) {
+		return &shardError{shard: s.hub.shard, err: err} // the client goes on at another replica
+	}
 	if err == nil {
 		err = s.hubs.counts.take(w, s.limits)
 	}
@@ -276,6 +286,27 @@ func (s *watchCall) create(c *ostrakapb.WatchCreate) error {
 	return nil
 }
 
+// checkPosition refuses a position that the shard has not reached: it comes from another history, and a watch from
+// there would silently skip every change up to it. A replica may simply lag, so it first catches up with its leader.
+func (s *watchCall) checkPosition(at store.Position) error {
+	if _, end := s.hub.changes.End(); at.Version <= end.Version {
+		return nil
+	}
+	current := raftfsm.Demand{Level: raftfsm.Stale, MaxAge: time.Nanosecond} // all that was acknowledged before now
+	from, err := s.replica.open(s.ctx, current)
+	if err == nil {
+		if from.Meets(&raftfsm.Demand{Seen: raftfsm.Seen{Version: at.Version}}) == nil {
+			return nil
+		}
+		err = from.Meets(&current)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: this replica has not reached version %d: %v", raftfsm.ErrNotConfirmed, at.Version, err)
+	}
+	return &fieldError{"behind", fmt.Sprintf("version %d is ahead of the shard, which is at version %d: "+
+		"the position comes from another cluster, or from writes that were lost", at.Version, from.Seen(0).Version)}
+}
+
 func (s *watchCall) isClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -295,7 +326,10 @@ func (s *watchCall) awaitTold() {
 func (s *watchCall) newWatch(c *ostrakapb.WatchCreate) (*watch, error) {
 	w := &watch{number: c.GetWatch(), serial: s.hubs.counts.serial.Add(1), stream: s, start: c.GetStart(), end: c.GetEnd(), previous: c.GetPrevious(),
 		behind: positionFrom(c.GetBehind()), keysOnly: c.GetWithoutValues(),
-		credit: min(max(c.GetCredit(), 0), watchCreditMax)}
+		credit: c.GetCredit()}
+	if w.credit < 0 {
+		return nil, &fieldError{"credit", fmt.Sprintf("must not be negative, got %d", w.credit)}
+	}
 	// One byte more than a key may have: the end of the range of one key of the longest.
 	for _, key := range [][]byte{w.start, w.end} {
 		if len(key) > s.limits.KeyBytesMax+1 {
@@ -376,8 +410,8 @@ func (s *watchCall) lend(number uint64, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if w := s.all[number]; w != nil && bytes > 0 {
-		w.credit = min(w.credit+min(bytes, watchCreditMax), watchCreditMax)
-		s.listLocked(w) // whether there is anything, its turn will tell
+		w.credit = min(w.credit, math.MaxInt64-bytes) + bytes // so much is never used up
+		s.listLocked(w)                                       // whether there is anything, its turn will tell
 	}
 }
 

@@ -275,11 +275,15 @@ func TestWatchOverAReset(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	k := tagged(t, f)
 	ahead := &ostrakapb.Position{Version: 50, Index: store.LastIndex}
-	w := watchOf(t, f, 1, &ostrakapb.WatchCreate{Watch: 1, Credit: endless}, &ostrakapb.WatchCreate{Watch: 2, Credit: endless, Behind: ahead})
+	w := watchOf(t, f, 1, &ostrakapb.WatchCreate{Watch: 1, Credit: endless})
 	w.set(k("k"), "1")
 	w.until("the first change", func() bool { return len(w.heard[1]) == 1 })
 	w.replica.mu.Lock()
-	w.replica.store.RaiseVersion(40)
+	w.replica.store.RaiseVersion(50) // the store is installed, the history is not reset yet
+	w.replica.mu.Unlock()
+	w.ask(&ostrakapb.WatchRequest{Create: []*ostrakapb.WatchCreate{{Watch: 2, Credit: endless, Behind: ahead}}})
+	w.until("the second watch", func() bool { return w.progress.GetCreates() == 2 })
+	w.replica.mu.Lock()
 	w.replica.store.KeepHistory(w.replica.history)
 	w.replica.mu.Unlock()
 	w.until("the end", func() bool { return w.ends[1] != nil })
