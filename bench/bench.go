@@ -8,15 +8,16 @@
 // of a second shows in all the calls that were due meanwhile ("coordinated omission" is what leaving them out
 // is called).
 //
-// The package refuses to know what a Target is; ForClient makes one of an Ostraka client, and others can be
-// driven alike for comparison. Run owns its goroutines: the callers and one for progress, all ended when it
-// returns. Read Run first, then load.go.
+// ForClient makes a Target of an Ostraka client, and other databases can be driven alike for comparison. Reserve
+// keeps a run's keys apart from the other data in a cluster. Run owns its goroutines: the callers and one for
+// progress, all ended when it returns. Read Run first, then load.go.
 package bench
 
 import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"strconv"
 	"time"
 )
 
@@ -38,8 +39,10 @@ type Config struct {
 	Duration, WarmUp time.Duration
 	// Keys is the number of different keys, drawn uniformly.
 	Keys int
-	// KeySize and ValueSize in bytes. Keys are hexadecimal numbers, so that KeySize bounds Keys.
+	// KeySize and ValueSize in bytes. A key is KeyPrefix and a hexadecimal number, so that KeySize bounds Keys.
 	KeySize, ValueSize int
+	// KeyPrefix begins every key. Run overwrites keys and leaves them behind: see Reserve for a target with other data.
+	KeyPrefix string
 	// Writes is the share of calls that write, 0..1; the others read.
 	Writes float64
 	// Batch is the number of keys in each call.
@@ -69,27 +72,41 @@ func DefaultConfig() Config {
 	}
 }
 
-// ConfigError names the field of a Config that cannot be.
+// ConfigError names an invalid field of a Config.
 type ConfigError struct{ Field, Message string }
 
 func (e *ConfigError) Error() string { return fmt.Sprintf("bench: %s: %s", e.Field, e.Message) }
 
-// Validate returns a *ConfigError for the first field that cannot be, as Run would.
+// Limits of a Config. Beyond them the generator would run out of memory, or no cluster would take the keys.
+const (
+	clientsMax   = 1 << 20
+	keySizeMax   = 32 << 10
+	valueSizeMax = 64 << 20
+	rateMax      = 1e9
+	// inFlightKeysMax and inFlightBytesMax bound the keys of all calls in flight, for each of which there is a buffer.
+	inFlightKeysMax  = 1 << 24
+	inFlightBytesMax = 1 << 32
+)
+
+// Validate returns a *ConfigError for the first invalid field, as Run would.
 func (c *Config) Validate() error {
+	inFlight := float64(c.Clients) * float64(c.Batch)
 	rules := []struct {
 		bad            bool
 		field, message string
 	}{
-		{c.Clients < 1, "clients", "must be at least 1"},
+		{c.Clients < 1 || c.Clients > clientsMax, "clients", fmt.Sprintf("must be from 1 to %d", clientsMax)},
 		{c.Duration <= 0, "duration", "must be positive"},
 		{c.WarmUp < 0, "warm-up", "must not be negative"},
 		{c.Keys < 1, "keys", "must be at least 1"},
-		{c.KeySize < 1, "key size", "must be at least 1"},
-		{c.KeySize >= 1 && c.KeySize < 15 && c.Keys > 1<<(4*c.KeySize), "key size", "too small for so many different keys"},
-		{c.ValueSize < 0, "value size", "must not be negative"},
-		{!(c.Writes >= 0 && c.Writes <= 1), "writes", "must be in 0..1"},
+		{c.KeySize < 1 || c.KeySize > keySizeMax, "key size", "must be from 1 byte to 32 KiB"},
+		{c.KeySize < len(c.KeyPrefix)+c.keyDigits(), "key size", c.keySizeNeeded(len(c.KeyPrefix))},
+		{c.ValueSize < 0 || c.ValueSize > valueSizeMax, "value size", "must be from 0 to 64 MiB"},
+		{!(c.Writes >= 0 && c.Writes <= 1), "writes", "must be from 0 to 1"},
 		{c.Batch < 1, "batch", "must be at least 1"},
-		{!(c.Rate >= 0), "rate", "must not be negative"},
+		{inFlight > inFlightKeysMax, "batch", fmt.Sprintf("times clients must be at most %d", inFlightKeysMax)},
+		{inFlight*float64(c.KeySize) > inFlightBytesMax, "batch", "times clients times key size must be at most 4 GiB"},
+		{!(c.Rate >= 0 && c.Rate <= rateMax), "rate", fmt.Sprintf("must be from 0 to %.0f", rateMax)},
 	}
 	for _, r := range rules {
 		if r.bad {
@@ -97,6 +114,24 @@ func (c *Config) Validate() error {
 		}
 	}
 	return nil
+}
+
+// ValidateShared is Validate for a load whose prefix Reserve will choose: the keys need room for one.
+func (c *Config) ValidateShared() error {
+	if c.Keys > 0 && c.KeySize > 0 && c.prefixRoom() < 1 {
+		return &ConfigError{"key size", c.keySizeNeeded(1) + " and a prefix"}
+	}
+	return c.Validate()
+}
+
+// keyDigits is the length of the highest key number.
+func (c *Config) keyDigits() int { return len(strconv.FormatInt(int64(c.Keys-1), 16)) }
+
+// prefixRoom is the number of bytes in a key that its number does not need.
+func (c *Config) prefixRoom() int { return c.KeySize - c.keyDigits() }
+
+func (c *Config) keySizeNeeded(prefix int) string {
+	return fmt.Sprintf("must be at least %d bytes for %d different keys", prefix+c.keyDigits(), c.Keys)
 }
 
 // Phase is a part of a run.
@@ -107,12 +142,14 @@ const (
 	PhasePreload Phase = "preload"
 	PhaseWarmUp  Phase = "warm-up"
 	PhaseMeasure Phase = "measure"
+	// PhaseCleanUp is that of Keyspace.Remove.
+	PhaseCleanUp Phase = "clean-up"
 )
 
 // Progress is a glance at a run under way.
 type Progress struct {
 	Phase Phase
-	// Elapsed and Total of the phase; Total is 0 for the preload, whose end is a number of keys.
+	// Elapsed and Total of the phase; Total is 0 for preload and clean-up, which end after a number of keys.
 	Elapsed, Total time.Duration
 	// Ops and Errors are keys done and failed since the phase began.
 	Ops, Errors int64

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -303,24 +304,48 @@ func TestCancelledRunReportsWhatItHas(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	for field, spoil := range map[string]func(*Config){
-		"clients":    func(c *Config) { c.Clients = 0 },
-		"duration":   func(c *Config) { c.Duration = 0 },
-		"warm-up":    func(c *Config) { c.WarmUp = -1 },
-		"keys":       func(c *Config) { c.Keys = 0 },
-		"key size":   func(c *Config) { c.KeySize = 4 }, // 65,536 keys, not 100,000
-		"value size": func(c *Config) { c.ValueSize = -1 },
-		"writes":     func(c *Config) { c.Writes = 1.1 },
-		"batch":      func(c *Config) { c.Batch = 0 },
-		"rate":       func(c *Config) { c.Rate = -1 },
+	for field, spoilers := range map[string][]func(*Config){
+		"clients":  {func(c *Config) { c.Clients = 0 }, func(c *Config) { c.Clients = math.MaxInt }},
+		"duration": {func(c *Config) { c.Duration = 0 }},
+		"warm-up":  {func(c *Config) { c.WarmUp = -1 }},
+		"keys":     {func(c *Config) { c.Keys = 0 }},
+		"key size": {
+			func(c *Config) { c.KeySize = 4 }, // 65,536 keys, not 100,000
+			func(c *Config) { c.KeyPrefix = "twelve bytes" },
+			func(c *Config) { c.Keys, c.KeySize = math.MaxInt, 15 },
+			func(c *Config) { c.KeySize = 1 << 30 },
+		},
+		"value size": {func(c *Config) { c.ValueSize = -1 }, func(c *Config) { c.ValueSize = math.MaxInt }},
+		"writes":     {func(c *Config) { c.Writes = 1.1 }, func(c *Config) { c.Writes = math.NaN() }},
+		"batch": {
+			func(c *Config) { c.Batch = 0 },
+			func(c *Config) { c.Batch = math.MaxInt },
+			func(c *Config) { c.Batch, c.KeySize = 100_000, 32<<10 },
+		},
+		"rate": {func(c *Config) { c.Rate = -1 }, func(c *Config) { c.Rate = math.Inf(1) }},
 	} {
-		cfg := DefaultConfig()
-		spoil(&cfg)
-		_, err := Run(t.Context(), cfg, newFakeTarget(0))
-		var bad *ConfigError
-		if !errors.As(err, &bad) || bad.Field != field {
-			t.Errorf("%s: %v", field, err)
+		for i, spoil := range spoilers {
+			cfg := DefaultConfig()
+			spoil(&cfg)
+			_, err := Run(t.Context(), cfg, newFakeTarget(0))
+			var bad *ConfigError
+			if !errors.As(err, &bad) || bad.Field != field {
+				t.Errorf("%s, case %d: %v", field, i, err)
+			}
 		}
+	}
+}
+
+func TestExtremeRates(t *testing.T) {
+	for rate, scheduled := range map[float64]int64{1e-30: 1, rateMax: 10 * rateMax} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := quick()
+			cfg.Rate, cfg.Duration = rate, 10*time.Second
+			r, err := Run(t.Context(), cfg, newFakeTarget(time.Second))
+			if err != nil || r.Ops+r.Errors != scheduled {
+				t.Errorf("rate %g: %+v, %v; want %d calls", rate, r, err, scheduled)
+			}
+		})
 	}
 }
 

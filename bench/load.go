@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ const (
 	latencyDigits = 3
 	// stripesMax bounds the histograms that callers share: each takes some 200 KB.
 	stripesMax = 16
+	// unbegunStepsMax bounds the work of countUnbegun.
+	unbegunStepsMax = 100_000
 )
 
 // load is one phase of calls against a target.
@@ -88,18 +91,29 @@ func (l *load) run(ctx context.Context) {
 // due is the moment at which the nth call of an open loop is to be made, n from 0.
 func (l *load) due(n int64) time.Duration {
 	callsPerSecond := l.cfg.Rate / float64(l.cfg.Batch)
-	return time.Duration(float64(n) / callsPerSecond * float64(time.Second))
+	if at := float64(n) / callsPerSecond * float64(time.Second); at < math.MaxInt64 {
+		return time.Duration(at)
+	}
+	return math.MaxInt64 // at a tiny rate: never
 }
 
 // errUnbegun stands for calls that were due in the measured time and could not begin in it.
-var errUnbegun = errors.New("bench: due, but all callers were still waiting for earlier answers")
+var errUnbegun = errors.New("not sent: all clients were still waiting for earlier responses")
 
 // countUnbegun accounts for the calls of the timetable that were due and that no caller came to make: each
 // failed, after at least the wait from when it was due to the end. Without them, a target that stands still
 // until the end would look good.
 func (l *load) countUnbegun() {
-	for n := l.calls.Load(); l.due(n) < l.duration; n++ {
-		l.record(int(n), l.elapsed-l.due(n), l.cfg.Batch, errUnbegun)
+	next := l.calls.Load()
+	end := next + int64(sort.Search(math.MaxInt-int(next), func(i int) bool { return l.due(next+int64(i)) >= l.duration }))
+	if next == end {
+		return
+	}
+	l.failed.Add((end - next) * int64(l.cfg.Batch))
+	l.firstError.CompareAndSwap(nil, &errUnbegun)
+	// At a rate far beyond the target's they are billions, so neighbours share a latency.
+	for step := 1 + (end-next)/unbegunStepsMax; next < end; next += step {
+		_ = l.stripes[0].latencies.RecordValues(recordable(l.elapsed-l.due(next)), min(step, end-next))
 	}
 }
 
@@ -116,9 +130,11 @@ func (l *load) record(caller int, latency time.Duration, failed int, err error) 
 	s := &l.stripes[caller%len(l.stripes)]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Cannot fail: the value is within the histogram's range.
-	_ = s.latencies.RecordValue(min(max(latency.Microseconds(), 1), latencyMax))
+	_ = s.latencies.RecordValue(recordable(latency))
 }
+
+// recordable returns a latency in the histograms' unit and range, so that recording it cannot fail.
+func recordable(latency time.Duration) int64 { return min(max(latency.Microseconds(), 1), latencyMax) }
 
 func (l *load) progress() Progress {
 	return Progress{
@@ -168,7 +184,7 @@ func newCaller(l *load, index int) *caller {
 	c.keys = make([][]byte, l.cfg.Batch)
 	c.values = make([][]byte, l.cfg.Batch)
 	for i := range c.keys {
-		c.keys[i] = make([]byte, l.cfg.KeySize)
+		c.keys[i] = newKey(l.cfg.KeyPrefix, l.cfg.KeySize)
 	}
 	return c
 }
@@ -212,7 +228,7 @@ func (c *caller) takePlace() (int64, bool) {
 func (c *caller) call(ctx context.Context) (failed int, err error) {
 	cfg := c.load.cfg
 	for i := range c.keys {
-		putKey(c.keys[i], uint64(c.random.IntN(cfg.Keys)))
+		putKey(c.keys[i][len(cfg.KeyPrefix):], uint64(c.random.IntN(cfg.Keys)))
 	}
 	if c.random.Float64() >= cfg.Writes {
 		return c.load.target.Read(ctx, c.keys)
@@ -228,6 +244,13 @@ func (c *caller) value() []byte {
 	size := c.load.cfg.ValueSize
 	at := c.random.IntN(len(c.load.noise) - size)
 	return c.load.noise[at : at+size]
+}
+
+// newKey returns a buffer for keys of a size that begin with prefix.
+func newKey(prefix string, size int) []byte {
+	key := make([]byte, size)
+	copy(key, prefix)
+	return key
 }
 
 // putKey writes a number's hexadecimal digits, with leading zeros to the length of key.

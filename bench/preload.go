@@ -57,7 +57,7 @@ func preload(ctx context.Context, cfg *Config, target Target) error {
 // fill writes the keys [first, first+count).
 func (c *caller) fill(ctx context.Context, first int64, count int) error {
 	for i := range count {
-		putKey(c.keys[i], uint64(first)+uint64(i))
+		putKey(c.keys[i][len(c.load.cfg.KeyPrefix):], uint64(first)+uint64(i))
 		c.values[i] = c.value()
 	}
 	var failed int

@@ -2,7 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os/signal"
+	"syscall"
 	"text/tabwriter"
 	"time"
 
@@ -12,74 +15,118 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
+const benchLong = `Sends writes and reads of random keys, and prints throughput and latency.
+
+By default each client sends its next call when the last one has returned. That
+finds the peak throughput, but hides stalls. With --rate, calls start on a fixed
+schedule, and latency counts from the scheduled time. If the load has reads, all
+keys are written first.
+
+Each run uses a key prefix of its own that no key had before: "bench:" and a
+random ID, or only the ID if the keys are too short. The prefix counts toward
+--key-size. The run deletes its keys when it ends, also after Ctrl-C or an
+error, unless --keep is given. It writes and deletes no other key, but a cluster
+with an eviction policy may evict other keys to make room.`
+
+// benchFlags are the flags of bench.
+type benchFlags struct {
+	connection connection
+	load       bench.Config
+	reads      readLevel
+	keep, json bool
+}
+
 func (a *app) benchCommand() *cobra.Command {
-	var c connection
-	var reads readLevel
-	var asJSON bool
-	cfg := bench.DefaultConfig()
+	f := benchFlags{load: bench.DefaultConfig()}
+	cfg := &f.load
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure throughput and latency",
-		Long: `Drives the cluster with writes and reads of random keys, and prints throughput and latencies. Without --rate each of
-the clients sends its next call when the last was answered, which finds the most that the cluster can do, and hides
-stalls. With --rate calls are due by a timetable, and latency counts from the moment a call was due.
-
-Keys are hexadecimal numbers and stay in the cluster. Where reads are part of the load, all keys are written first.`,
+		Long:  benchLong,
 		Example: `  ostraka bench
-  ostraka bench --clients 256 --writes 0.1 --duration 30s
+  ostraka bench --clients 256 --writes 0.1 --value-size 4KiB --duration 30s
   ostraka bench --rate 20000 --writes 0.5 --json`,
 		Args: cobra.NoArgs,
 	}
 	cmd.AddCommand(a.benchFailoverCommand())
-	c.flags(cmd, "each call")
+	f.connection.flags(cmd, "each call")
 	flags := cmd.Flags()
-	flags.IntVar(&cfg.Clients, "clients", cfg.Clients, "concurrent callers")
-	flags.DurationVar(&cfg.Duration, "duration", cfg.Duration, "time to measure")
-	flags.DurationVar(&cfg.WarmUp, "warm-up", cfg.WarmUp, "time of the same load before it")
+	flags.IntVar(&cfg.Clients, "clients", cfg.Clients, "number of concurrent clients")
+	flags.DurationVar(&cfg.Duration, "duration", cfg.Duration, "how long to measure")
+	flags.DurationVar(&cfg.WarmUp, "warm-up", cfg.WarmUp, "how long to run the load before measuring")
 	flags.IntVar(&cfg.Keys, "keys", cfg.Keys, "number of different keys")
-	flags.IntVar(&cfg.KeySize, "key-size", cfg.KeySize, "`bytes` of a key")
-	flags.IntVar(&cfg.ValueSize, "value-size", cfg.ValueSize, "`bytes` of a value")
-	flags.Float64Var(&cfg.Writes, "writes", cfg.Writes, "share of calls that write, 0 to 1")
-	reads.add(flags)
-	flags.IntVar(&cfg.Batch, "batch", cfg.Batch, "keys in a call")
-	flags.Float64Var(&cfg.Rate, "rate", cfg.Rate, "keys a second by a timetable; 0: as fast as they are answered")
-	flags.Uint64Var(&cfg.Seed, "seed", cfg.Seed, "of the random choices, which the same seed repeats")
-	addJSON(cmd, &asJSON)
+	flags.IntVar(&cfg.KeySize, "key-size", cfg.KeySize, "`bytes` per key, prefix included")
+	flags.IntVar(&cfg.ValueSize, "value-size", cfg.ValueSize, "`bytes` per value, such as 128 or 4KiB")
+	flags.Float64Var(&cfg.Writes, "writes", cfg.Writes, "fraction of calls that write, 0 to 1")
+	f.reads.add(flags)
+	flags.IntVar(&cfg.Batch, "batch", cfg.Batch, "keys per call")
+	flags.Float64Var(&cfg.Rate, "rate", cfg.Rate, "keys per second; 0: as fast as possible")
+	flags.Uint64Var(&cfg.Seed, "seed", cfg.Seed, "seed for key numbers and values")
+	flags.BoolVar(&f.keep, "keep", false, "leave the run's keys in the cluster")
+	addJSON(cmd, &f.json)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		options, err := reads.options()
-		if err != nil {
-			return err
-		}
 		cfg.Preload = cfg.Writes < 1
-		return a.bench(cmd.Context(), c, cfg, options, asJSON)
+		return a.bench(cmd.Context(), f)
 	}
 	return cmd
 }
 
-func (a *app) bench(ctx context.Context, c connection, cfg bench.Config, reads []client.ReadOption, asJSON bool) error {
-	if err := cfg.Validate(); err != nil { // before anything is asked of a cluster
+func (a *app) bench(ctx context.Context, f benchFlags) error {
+	reads, err := f.reads.options()
+	if err != nil {
 		return err
 	}
-	cl, err := client.New(ctx, c.endpoints, client.WithTimeout(c.timeout))
+	if err := f.load.ValidateShared(); err != nil { // before a cluster is needed
+		return err
+	}
+	cl, err := client.New(ctx, f.connection.endpoints, client.WithTimeout(f.connection.timeout))
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	if a.progress {
-		cfg.Progress = a.showBench
+
+	// Neither a closed pipe nor a closed terminal may end the process before it has removed its keys.
+	outliveReaders()
+	if !signal.Ignored(syscall.SIGHUP) {
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
 	}
-	result, err := bench.Run(ctx, cfg, bench.ForClient(cl, reads...))
-	if a.progress {
-		fmt.Fprint(unescaped(a.err), clearLine)
+	keys, err := bench.Reserve(ctx, cl, f.load)
+	if err != nil {
+		return err
 	}
+	f.load.KeyPrefix = keys.Prefix()
+	if a.progress {
+		f.load.Progress = a.showBench
+	}
+	if f.keep {
+		a.say("using the key prefix %s (the keys will be kept)", keys.Prefix())
+		return a.measure(ctx, f, keys.Target(reads...))
+	}
+	a.say("using the key prefix %s (the keys will be deleted)", keys.Prefix())
+	err = a.measure(ctx, f, keys.Target(reads...))
+	removeErr := keys.Remove(context.WithoutCancel(ctx), f.connection.timeout, f.load.Progress)
+	a.clearProgress()
+	if removeErr != nil { // not wrapped: the advice for its kind, such as "nothing was changed", would be wrong
+		return errors.Join(err, fmt.Errorf("some keys were not deleted (%v): `ostraka del --prefix %s` deletes them",
+			removeErr, keys.Prefix()))
+	}
+	return err
+}
+
+// measure runs the load and prints its result, also that of an interrupted run.
+func (a *app) measure(ctx context.Context, f benchFlags, target bench.Target) error {
+	result, err := bench.Run(ctx, f.load, target)
+	a.clearProgress()
 	if result.Ops+result.Errors == 0 {
-		return err // not measured at all
+		return err // nothing was measured
 	}
 	if result.FirstError != nil {
-		a.say("%d keys failed, one of them so: %v", result.Errors, result.FirstError)
+		a.say("%d operations failed; the first error: %v", result.Errors, result.FirstError)
 	}
 	print := a.printBench
-	if asJSON {
+	if f.json {
 		print = func(r bench.Result) error { return a.printJSON(r) }
 	}
 	if printErr := print(result); printErr != nil {
@@ -91,7 +138,13 @@ func (a *app) bench(ctx context.Context, c connection, cfg bench.Config, reads [
 	return err
 }
 
-// clearLine is what a terminal needs to forget the line under way.
+func (a *app) clearProgress() {
+	if a.progress {
+		fmt.Fprint(unescaped(a.err), clearLine)
+	}
+}
+
+// clearLine erases a terminal's current line.
 const clearLine = "\r\x1b[K"
 
 // showBench draws the live line.
@@ -100,13 +153,14 @@ func (a *app) showBench(p bench.Progress) {
 	if p.Total > 0 {
 		of = " of " + p.Total.String()
 	}
-	fmt.Fprintf(unescaped(a.err), "%s%s %s%s: %.0f/s, %d done, %d failed", clearLine, p.Phase, p.Elapsed.Round(time.Second), of, p.OpsPerSecond, p.Ops, p.Errors)
+	fmt.Fprintf(unescaped(a.err), "%s%s %s%s: %.0f/s, %d done, %d failed",
+		clearLine, p.Phase, p.Elapsed.Round(time.Second), of, p.OpsPerSecond, p.Ops, p.Errors)
 }
 
 func (a *app) printBench(r bench.Result) error {
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "operations\t%d in %.2f s\n", r.Ops, r.Seconds)
-	fmt.Fprintf(t, "throughput\t%.0f a second\n", r.OpsPerSecond)
+	fmt.Fprintf(t, "throughput\t%.0f per second\n", r.OpsPerSecond)
 	fmt.Fprintf(t, "failed\t%d\n", r.Errors)
 	for _, row := range []struct {
 		name   string

@@ -14,12 +14,16 @@ import (
 	"github.com/ostraka-db/ostraka/bench/failover"
 )
 
-const benchFailoverLong = `Runs a cluster of its own on this machine, of real processes with their data in a temporary directory, and ends the
-node that leads most shards, again and again: with SIGKILL, or with SIGTERM and --gently. A key of each shard is
-written every few milliseconds. What is printed is how long the shard that fared worst had no write acknowledged, and
-how many calls failed after all that their client tried.
+const benchFailoverLong = `Starts a temporary cluster on this machine and repeatedly stops the node that
+leads the most shards: with SIGKILL, or with SIGTERM if --gently is given.
+Meanwhile one key of each shard is written every few milliseconds.
 
-It never touches a cluster that runs already.`
+Prints the longest gap between two acknowledged writes of any shard, and how
+many calls failed despite the client's retries. Existing clusters are not
+touched.`
+
+// Limits of the temporary cluster: it runs on one machine, and each shard needs a slot.
+const failoverNodesMax, failoverShardsMax = 99, 16384
 
 // failoverFlags are those of bench failover.
 type failoverFlags struct {
@@ -31,7 +35,7 @@ func (a *app) benchFailoverCommand() *cobra.Command {
 	var f failoverFlags
 	cmd := &cobra.Command{
 		Use:   "failover [flags] [-- SERVER FLAGS]",
-		Short: "Measure how long writes stand still when a leader's process ends",
+		Short: "Measure how long writes stall when a leader fails",
 		Long:  benchFailoverLong,
 		Example: `  ostraka bench failover
   ostraka bench failover --kills 100 --shards 12 --json
@@ -39,10 +43,10 @@ func (a *app) benchFailoverCommand() *cobra.Command {
 		Args: serverFlagsOnly,
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&f.kills, "kills", 20, "how often a process is ended")
+	flags.IntVar(&f.kills, "kills", 20, "how many times a node is stopped")
 	flags.IntVar(&f.nodes, "nodes", 3, "number of nodes")
-	flags.IntVar(&f.shards, "shards", 0, "number of shards; 0: what cluster bootstrap takes by default")
-	flags.BoolVar(&f.gently, "gently", false, "end processes with SIGTERM, which hands leaderships over")
+	flags.IntVar(&f.shards, "shards", 0, "number of shards; 0: bootstrap's default")
+	flags.BoolVar(&f.gently, "gently", false, "stop nodes with SIGTERM, not SIGKILL")
 	addJSON(cmd, &f.json)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return a.benchFailover(cmd.Context(), f, args) }
 	return cmd
@@ -53,7 +57,11 @@ func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []s
 	case f.kills < 1:
 		return usagef("--kills must be at least 1")
 	case f.nodes < 3:
-		return usagef("--nodes must be at least 3: fewer can't do without one")
+		return usagef("--nodes must be at least 3: a smaller cluster has no quorum after a failure")
+	case f.nodes > failoverNodesMax:
+		return usagef("--nodes must be at most %d", failoverNodesMax)
+	case f.shards < 0 || f.shards > failoverShardsMax:
+		return usagef("--shards must be from 0 to %d", failoverShardsMax)
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -90,7 +98,7 @@ func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []s
 		return a.printJSON(summary)
 	}
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "processes ended\t%d, %d shards\n", summary.Ends, o.Groups())
+	fmt.Fprintf(t, "nodes stopped\t%d, %d shards\n", summary.Ends, o.Groups())
 	fmt.Fprintf(t, "failed calls\t%d\n", summary.Failed)
 	for _, row := range []struct {
 		name string
@@ -105,7 +113,7 @@ func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []s
 func (a *app) sayFailover(n, of int, s failover.Sample) {
 	failed := ""
 	if s.FirstError != nil {
-		failed = fmt.Sprintf(", %d calls failed, one so: %v", s.Failed, s.FirstError)
+		failed = fmt.Sprintf(", %d calls failed; the first error: %v", s.Failed, s.FirstError)
 	}
-	a.say("%d of %d: %s, writes stood still for %s%s", n, of, s.Node, s.Gap.Round(100*time.Microsecond), failed)
+	a.say("%d of %d: %s, writes stalled for %s%s", n, of, s.Node, s.Gap.Round(100*time.Microsecond), failed)
 }
