@@ -104,6 +104,13 @@ func (p *Process) Running() bool {
 	return p.cmd != nil
 }
 
+// ExitCode returns the status with which the process has exited; -1 if it runs, never ran, or was ended by a signal.
+func (p *Process) ExitCode() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.ExitCode()
+}
+
 // Kill ends the process with SIGKILL, as kill -9 does, and waits for its end. A process that does not run is fine.
 func (p *Process) Kill() error {
 	if err := p.signal(syscall.SIGKILL); err != nil {

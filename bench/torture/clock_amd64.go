@@ -29,12 +29,10 @@ type clock struct {
 	pid         int
 	entry, code uint64 // addresses of clock_gettime and of warpedClock
 	patched     bool
-	wall, mono  hand
-	rate        int64 // in 2^-20
+	// offset is added to the wall clock. The monotonic clock adds gained, and rate times the time after since. In
+	// nanoseconds; rate in 2^-20.
+	offset, since, gained, rate int64
 }
-
-// hand is what a clock adds: add, and the rate's part of all since from. In nanoseconds.
-type hand struct{ from, add int64 }
 
 // warpedClockCode returns where warpedClock begins, of which nobody else here need know.
 func warpedClockCode() *byte
@@ -86,19 +84,16 @@ func atMemory(pid int, do func(*os.File) error) error {
 	return errors.Join(do(f), f.Close())
 }
 
-// set has the wall clock be wrong by that much, and both clocks be faster by that many thousandths from now on. The monotonic one never jumps, and
-// never goes back.
-func (c *clock) set(wrong time.Duration, faster int) error {
+// set offsets the wall clock, and makes the monotonic clock faster by that many thousandths from now on. The monotonic
+// clock never jumps, and never goes back.
+func (c *clock) set(offset time.Duration, faster int) error {
 	return c.whileStopped(func(f *os.File) error {
-		for id, h := range map[int32]*hand{unix.CLOCK_REALTIME: &c.wall, unix.CLOCK_MONOTONIC: &c.mono} {
-			var now unix.Timespec
-			if err := unix.ClockGettime(id, &now); err != nil {
-				return err
-			}
-			h.add += (now.Nano() - h.from) * c.rate >> 20
-			h.from = now.Nano()
+		var now unix.Timespec
+		if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
+			return err
 		}
-		c.wall.add, c.rate = int64(wrong), int64(faster)<<20/1000
+		c.gained += (now.Nano() - c.since) * c.rate >> 20
+		c.offset, c.since, c.rate = int64(offset), now.Nano(), int64(faster)<<20/1000
 		if _, err := f.WriteAt(c.instructions(), int64(c.code)); err != nil || c.patched {
 			return err
 		}
@@ -115,7 +110,7 @@ const jumpBytes = 5
 func (c *clock) instructions() []byte {
 	code := unsafe.Slice(warpedClockCode(), 512)
 	code = bytes.Clone(code[:bytes.Index(code, bytes.Repeat([]byte{0x66}, 8))-2]) // the last instruction's first bytes
-	for i, value := range []int64{c.wall.from, c.wall.add, c.mono.from, c.mono.add, c.rate} {
+	for i, value := range []int64{c.offset, c.since, c.gained, c.rate} {
 		at := bytes.Index(code, bytes.Repeat([]byte{0x11 * byte(i+1)}, 8))
 		binary.LittleEndian.PutUint64(code[at:], uint64(value))
 	}

@@ -9,28 +9,22 @@ TEXT ·warpedClock<>(SB), NOSPLIT|NOFRAME, $0-0
 	JNE    done
 	CMPL   DI, $1
 	JHI    done      // neither the wall clock, 0, nor the monotonic one, 1
-	JEQ    monotonic
-	MOVQ   $0x1111111111111111, R8
-	MOVQ   $0x2222222222222222, R9
-	JMP    add
-
-monotonic:
-	MOVQ   $0x3333333333333333, R8
-	MOVQ   $0x4444444444444444, R9
-
-add:
 	IMUL3Q $1000000000, 0(SI), AX
 	ADDQ   8(SI), AX
+	MOVQ   $0x1111111111111111, R9 // the wall clock's offset
+	TESTL  DI, DI
+	JEQ    add
+	MOVQ   $0x2222222222222222, R8 // since when the rate is as it is
+	MOVQ   $0x3333333333333333, R9 // what the monotonic clock had gained by then
 	MOVQ   AX, DX
-	SUBQ   R8, DX    // since the rate is as it is
-	JGE    drift
-	XORL   DX, DX
-
-drift:
-	MOVQ   $0x5555555555555555, R10
+	SUBQ   R8, DX
+	JLT    add
+	MOVQ   $0x4444444444444444, R10 // the rate
 	IMULQ  R10, DX
 	SARQ   $20, DX
 	ADDQ   DX, AX
+
+add:
 	ADDQ   R9, AX
 	XORL   DX, DX
 	MOVQ   $1000000000, CX

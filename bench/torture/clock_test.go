@@ -88,7 +88,7 @@ func TestClockOfAProcess(t *testing.T) {
 	time.Sleep(4 * tolerance) // which the other process takes for twice as long
 	after := ask()
 	real := after.at.Sub(before.at)
-	near("wall clock that goes twice as fast", after.wrong-before.wrong, real)
+	near("wall clock beside a fast monotonic one", after.wrong, 0)
 	near("monotonic clock that goes twice as fast", after.monotonic-before.monotonic, 2*real)
 	if err := c.set(0, 0); err != nil {
 		t.Fatal(err)

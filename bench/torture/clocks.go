@@ -2,45 +2,80 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 )
 
-// driftMax is in thousandths: two clocks of which one is so much too fast and the other too slow differ by less than the tenth that leases allow for.
+// driftMax is in thousandths. Two clocks that are this much too fast and too slow differ by less than the tenth that
+// leader leases allow for.
 const driftMax = 45
 
-// jumpClocks puts the wall clocks of some nodes forward, and of every second one back.
-func jumpClocks(_ context.Context, t *torture, a action) error {
-	return t.setClocks(a.Nodes, func(sign int) (time.Duration, int) { return time.Duration(sign*a.Amount) * time.Minute, 0 })
+// skew is what faults do to a node's clocks.
+type skew struct {
+	// offset is added to the wall clock.
+	offset time.Duration
+	// rate is how much faster the monotonic clock runs, timers included, in thousandths.
+	rate int
 }
 
-// driftClocks has nodes' clocks, timers too, go too fast, and those of every second node too slow.
-func driftClocks(_ context.Context, t *torture, a action) error {
-	return t.setClocks(a.Nodes, func(sign int) (time.Duration, int) { return 0, sign * a.Amount })
-}
-
-func setClocksRight(_ context.Context, t *torture, a action) error {
-	return t.setClocks(a.Nodes, func(int) (time.Duration, int) { return 0, 0 })
-}
-
-// setClocks sets those of processes that run; a process that is started has the machine's time.
-func (t *torture) setClocks(nodes []string, to func(sign int) (wrong time.Duration, faster int)) error {
-	sign := 1
-	for _, node := range nodes {
-		pid := t.cluster.Node(node).Pid()
-		if pid == 0 {
-			continue
+// jumpClocks sets the wall clocks of some nodes wrong in turn, alternately ahead and behind. Never more than one is
+// wrong at a time: TTLs follow the time that a majority of a shard's voters has reached.
+func jumpClocks(ctx context.Context, t *torture, a action, hold time.Duration) error {
+	offset := time.Duration(a.Amount) * time.Minute
+	for _, name := range a.Nodes {
+		err := t.nodes[name].addSkew(skew{offset: offset})
+		pauseFor(ctx, hold/time.Duration(len(a.Nodes)))
+		if err := errors.Join(err, t.nodes[name].addSkew(skew{offset: -offset})); err != nil {
+			return err
 		}
-		if c := t.clocks[node]; c == nil || c.pid != pid {
-			var err error
-			if t.clocks[node], err = clockOf(pid); err != nil {
-				return err
-			}
-		}
-		if err := t.clocks[node].set(to(sign)); err != nil && t.cluster.Node(node).Pid() == pid { // it may have ended by itself meanwhile
-			return fmt.Errorf("%s: %w", node, err)
-		}
-		sign = -sign
+		offset = -offset
 	}
 	return nil
+}
+
+// driftClocks makes nodes' monotonic clocks run alternately too fast and too slow. Their wall clocks stay right.
+func driftClocks(_ context.Context, t *torture, a action) error { return t.addDrift(a.Nodes, a.Amount) }
+
+func endDrift(_ context.Context, t *torture, a action) error { return t.addDrift(a.Nodes, -a.Amount) }
+
+func (t *torture) addDrift(names []string, rate int) (failed error) {
+	for _, name := range names {
+		failed = errors.Join(failed, t.nodes[name].addSkew(skew{rate: rate}))
+		rate = -rate
+	}
+	return failed
+}
+
+// addSkew changes the node's clocks. Adding the negative undoes it, and leaves another fault's skew in place.
+func (n *node) addSkew(s skew) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.skew = skew{n.skew.offset + s.offset, n.skew.rate + s.rate}
+	return n.setClockLocked()
+}
+
+// setClockLocked applies the skew to the running process. It stops the process briefly, so it must not run beside
+// pause or resume.
+func (n *node) setClockLocked() (err error) {
+	pid := n.process.Pid()
+	if pid == 0 || n.clock == nil && n.skew == (skew{}) {
+		return nil
+	}
+	if n.clock == nil {
+		// A process that has just been started still passes through wrappers, and each exec replaces its vDSO.
+		if exe, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid)); filepath.Base(exe) != filepath.Base(n.process.Binary) {
+			return nil
+		}
+		n.clock, err = clockOf(pid)
+	}
+	if err == nil {
+		err = n.clock.set(n.skew.offset, n.skew.rate)
+	}
+	if n.process.Pid() != pid { // it has exited meanwhile
+		return nil
+	}
+	return err
 }

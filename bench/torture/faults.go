@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench/cluster"
@@ -25,10 +23,11 @@ const (
 	detours
 	disks
 	clocks
+	thirdClock  // clocks, and so many nodes that one wrong clock is a minority
 	slowLeaders // namespaces, clocks, and no reads by leases, which rely on clocks
 )
 
-// kind groups faults that exclude each other in one round. They are healed in this order.
+// kind groups faults that exclude each other in one round.
 type kind uint8
 
 const (
@@ -41,7 +40,7 @@ const (
 	ofMemory
 )
 
-// fault is a row of the table below. begin strikes, end heals; both are the script's goroutine's.
+// fault is a row of the table below. Its steps run beside those of the round's other fault: see torture.inject.
 type fault struct {
 	name  string
 	needs need
@@ -51,8 +50,28 @@ type fault struct {
 	// holdMax bounds how long it lasts; 0: as most do.
 	holdMax time.Duration
 	plan    func(random *rand.Rand, nodes []string) action
-	begin   func(ctx context.Context, t *torture, a action) error
-	end     func(ctx context.Context, t *torture, a action) error
+	// begin puts the fault into effect and end undoes it; nil: there is nothing to do.
+	begin, end step
+	// during is for a fault that acts all the while it is held; nil: it does not.
+	during func(ctx context.Context, t *torture, a action, hold time.Duration) error
+}
+
+type step func(ctx context.Context, t *torture, a action) error
+
+func (s step) run(ctx context.Context, t *torture, a action) error {
+	if s == nil {
+		return nil
+	}
+	return s(ctx, t, a)
+}
+
+// hold keeps a fault in effect for a time.
+func (f *fault) hold(ctx context.Context, t *torture, a action, d time.Duration) error {
+	if f.during != nil {
+		return f.during(ctx, t, a, d)
+	}
+	pauseFor(ctx, d)
+	return nil
 }
 
 // one, majority and all are plans that pick nodes; lead picks the leader.
@@ -109,7 +128,8 @@ func amount(plan func(*rand.Rand, []string) action, from, to int) func(*rand.Ran
 // pauseMax is long enough for all that waits for a node to have given up.
 const pauseMax = 10 * time.Second
 
-// faults is the table (shared/faults.md has the rows; docs/faults.md says what tests them, here and elsewhere).
+// faults is the table; docs/testing.md describes it. A seed picks rows by position, so a change to their order or
+// plans changes the script of every seed.
 var faults = []*fault{
 	{name: "kill-leader", kind: ofProcess, plan: lead("kill-leader"), begin: kill, end: start},
 	{name: "kill-one", kind: ofProcess, plan: one("kill-one"), begin: kill, end: start},
@@ -143,15 +163,15 @@ var faults = []*fault{
 	{name: "power-cut-while-hung", needs: disks, kind: ofDisk, plan: amount(leavingOne("power-cut-while-hung"), 20, 500), begin: cutPowerWhileHung, end: restorePowerAndElect},
 	{name: "disk-fails", needs: disks, kind: ofDisk, plan: one("disk-fails"), begin: failDisk, end: restorePower},
 	{name: "disk-hangs", needs: disks, kind: ofDisk, plan: one("disk-hangs"), begin: hangDisk, end: thawDisk},
-	{name: "disks-stutter", needs: disks, kind: ofDisk, plan: amount(majority("disks-stutter"), 20, 500), begin: stutterDisks, end: thawDisk},
+	{name: "disks-stutter", needs: disks, kind: ofDisk, plan: amount(majority("disks-stutter"), 20, 500), during: stutterDisks},
 	{name: "disk-full", needs: disks, kind: ofDisk, plan: one("disk-full"), begin: fillDisk, end: freeDisk},
 	{name: "disks-full", needs: disks, kind: ofDisk, plan: all("disks-full"), begin: fillDisk, end: freeDisk},
-	{name: "wipe", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("wipe"), begin: wipe, end: startReplaced},
-	{name: "rot-log", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("rot-log"), begin: rotLog, end: startReplaced},
-	{name: "rot-snapshots", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("rot-snapshots"), begin: rotSnapshots, end: startReplaced},
-	{name: "clocks-jump", needs: clocks, kind: ofClock, plan: amount(majority("clocks-jump"), 1, 60), begin: jumpClocks, end: setClocksRight},
-	{name: "clocks-drift", needs: clocks, kind: ofClock, plan: amount(all("clocks-drift"), 5, driftMax), begin: driftClocks, end: setClocksRight},
-	{name: "replace", kind: ofMembership, losesData: true, plan: one("replace"), begin: replace, end: startReplaced},
+	{name: "wipe", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("wipe"), begin: wipe, end: start},
+	{name: "rot-log", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("rot-log"), begin: rotLog, end: start},
+	{name: "rot-snapshots", kind: ofProcess, losesData: true, holdMax: time.Second, plan: one("rot-snapshots"), begin: rotSnapshots, end: start},
+	{name: "clocks-jump", needs: thirdClock, kind: ofClock, plan: amount(majority("clocks-jump"), 1, 60), during: jumpClocks},
+	{name: "clocks-drift", needs: clocks, kind: ofClock, plan: amount(all("clocks-drift"), 5, driftMax), begin: driftClocks, end: endDrift},
+	{name: "replace", kind: ofMembership, losesData: true, plan: one("replace"), begin: replace},
 	{name: "overload", kind: ofLoad, plan: none("overload"), begin: overload, end: endOverload},
 	{name: "memory-full", kind: ofMemory, plan: none("memory-full"), begin: fillMemory, end: freeMemory},
 }
@@ -165,53 +185,25 @@ func faultNamed(name string) *fault {
 	return nil
 }
 
-// each does something to several nodes at the same time.
-func each(nodes []string, do func(node string) error) error {
-	var mu sync.Mutex
-	var failed error
-	var running sync.WaitGroup
-	for _, node := range nodes {
-		running.Go(func() {
-			if err := do(node); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				failed = errors.Join(failed, fmt.Errorf("%s: %w", node, err))
-			}
-		})
-	}
-	running.Wait()
-	return failed
-}
-
 func kill(_ context.Context, t *torture, a action) error {
-	return each(a.Nodes, t.kill)
+	return t.each(a.Nodes, func(n *node) error {
+		n.hold()
+		return n.kill()
+	})
 }
 
-// kill ends a node's process. One that is writing to a frozen disk would not end before that thaws.
-func (t *torture) kill(node string) error {
-	if d := t.disks[node]; d != nil {
-		if err := d.Thaw(); err != nil {
-			return err
-		}
-	}
-	return t.cluster.Node(node).Kill()
-}
+func start(_ context.Context, t *torture, a action) error { return t.each(a.Nodes, (*node).release) }
 
-func start(ctx context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error { return t.start(ctx, node) })
-}
-
-// wipe takes a node's data away: it must come back as a new life of itself, with fresh replicas.
+// wipe deletes a node's data: it must come back as a new incarnation, with fresh replicas.
 func wipe(ctx context.Context, t *torture, a action) error {
 	if err := kill(ctx, t, a); err != nil {
 		return err
 	}
-	return each(a.Nodes, func(node string) error {
-		dir := t.cluster.Node(node).DataDir
-		entries, err := os.ReadDir(dir)
+	return t.each(a.Nodes, func(n *node) error {
+		entries, err := os.ReadDir(n.process.DataDir)
 		for _, e := range entries {
 			if e.Name() != "lost+found" { // of the disk, not of the node
-				err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+				err = errors.Join(err, os.RemoveAll(filepath.Join(n.process.DataDir, e.Name())))
 			}
 		}
 		return err
@@ -232,8 +224,8 @@ func rot(ctx context.Context, t *torture, a action, pattern string, filesMax int
 	if err := kill(ctx, t, a); err != nil {
 		return err
 	}
-	return each(a.Nodes, func(node string) error {
-		found, err := filepath.Glob(filepath.Join(t.cluster.Node(node).DataDir, pattern))
+	return t.each(a.Nodes, func(n *node) error {
+		found, err := filepath.Glob(filepath.Join(n.process.DataDir, pattern))
 		for _, path := range found[:min(filesMax, len(found))] { // none yet: then it is a kill
 			err = errors.Join(err, flip(path))
 		}
@@ -254,30 +246,8 @@ func flip(path string) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-// startReplaced starts nodes and waits until every replica of every group is a voter that runs.
-func startReplaced(ctx context.Context, t *torture, a action) error {
-	if err := start(ctx, t, a); err != nil {
-		return err
-	}
-	began := time.Now()
-	waiting, cancel := context.WithTimeout(ctx, replacedMax)
-	defer cancel()
-	if _, err := t.cluster.AwaitStatus(waiting, cluster.Healthy); err != nil {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		t.violation("%s after %s the replicas are not replaced: %v", replacedMax, a, err)
-		return fmt.Errorf("going on would strike a cluster that has lost a node already: %w", err)
-	}
-	t.say("%s: all replicas vote again after %.1fs", a, time.Since(began).Seconds())
-	return nil
-}
-
-// replacedMax bounds how long a node's replicas may take to be replaced.
-const replacedMax = time.Minute
-
-// replace asks for fresh replicas of a node that has lost nothing, as `ostraka cluster replace` does. It may be refused, while the others can't do
-// without the node.
+// replace asks for fresh replicas of a node that has lost nothing, as `ostraka cluster replace` does. That is refused
+// while the node is required for quorum.
 func replace(ctx context.Context, t *torture, a action) error {
 	admin, err := client.NewAdmin(t.cluster.Endpoints())
 	if err != nil {
@@ -288,34 +258,31 @@ func replace(ctx context.Context, t *torture, a action) error {
 	defer cancel()
 	replaced, err := admin.Replace(ctx, a.Nodes[0])
 	if err != nil {
-		t.say("%s: after %d replicas: %v", a, len(replaced), err)
+		t.say("%s: stopped after %d replicas: %v", a, len(replaced), err)
 	}
 	return nil
 }
 
-// terminate asks a node to end in good order: it must, and with status 0, unless another fault kills or pauses it meanwhile.
+// terminate sends SIGTERM. The node must exit with status 0, unless another fault gets in its way.
 func terminate(ctx context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error {
+	return t.each(a.Nodes, func(n *node) error {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		status, err := t.cluster.Node(node).Terminate(ctx)
-		if errors.Is(err, context.DeadlineExceeded) && !t.oneFault { // another fault has paused it
-			return t.kill(node)
+		n.hold()
+		status, err := n.terminate(ctx)
+		if errors.Is(err, context.DeadlineExceeded) && !t.oneFault {
+			return nil
 		}
 		if err == nil && status != 0 && t.oneFault {
-			t.violation("%s ended with status %d after SIGTERM", node, status)
+			t.violation("%s exited with status %d after SIGTERM", n.process.ID, status)
 		}
 		return err
 	})
 }
 
-func pause(_ context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error { return t.cluster.Node(node).Pause() })
-}
+func pause(_ context.Context, t *torture, a action) error { return t.each(a.Nodes, (*node).pause) }
 
-func resume(_ context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error { return t.cluster.Node(node).Resume() })
-}
+func resume(_ context.Context, t *torture, a action) error { return t.each(a.Nodes, (*node).resume) }
 
 // isolate cuts nodes off from everybody but the pinned readers, and from each other.
 func isolate(ctx context.Context, t *torture, a action) error {
@@ -330,7 +297,7 @@ func isolate(ctx context.Context, t *torture, a action) error {
 func cutFromNodes(_ context.Context, t *torture, a action) error {
 	var failed error
 	for _, node := range a.Nodes {
-		for _, other := range t.nodes {
+		for _, other := range t.names {
 			if other != node {
 				failed = errors.Join(failed, t.network.cutBoth(node, other))
 			}
@@ -342,7 +309,7 @@ func cutFromNodes(_ context.Context, t *torture, a action) error {
 // refuse leaves a node to its clients too, but the others answer it with a reset, as where a process has ended: so it knows at once.
 func refuse(_ context.Context, t *torture, a action) error {
 	var failed error
-	for _, other := range t.nodes {
+	for _, other := range t.names {
 		if other != a.Nodes[0] {
 			failed = errors.Join(failed, t.network.refuse(a.Nodes[0], other))
 		}
@@ -353,19 +320,19 @@ func refuse(_ context.Context, t *torture, a action) error {
 // outdate leaves a leader to the pinned readers, and has its clock go slowly: so for seconds it believes that it leads, while the others have elected another one
 // and clients write to that. What it has in memory is old, and it must not answer with it.
 func outdate(ctx context.Context, t *torture, a action) error {
-	err := t.setClocks(a.Nodes, func(int) (time.Duration, int) { return 0, -a.Amount })
+	err := t.addDrift(a.Nodes, -a.Amount)
 	return errors.Join(err, cutFromNodes(ctx, t, a), t.network.refuse("clients", a.Nodes[0]))
 }
 
 func update(ctx context.Context, t *torture, a action) error {
-	return errors.Join(healNetwork(ctx, t, a), setClocksRight(ctx, t, a))
+	return errors.Join(healNetwork(ctx, t, a), t.addDrift(a.Nodes, a.Amount))
 }
 
 // halve cuts some nodes off from the rest, not from each other.
 func halve(_ context.Context, t *torture, a action) error {
 	var failed error
 	for _, node := range a.Nodes {
-		for _, other := range t.nodes {
+		for _, other := range t.names {
 			if !slices.Contains(a.Nodes, other) {
 				failed = errors.Join(failed, t.network.cutBoth(node, other))
 			}
@@ -397,7 +364,7 @@ func cutOneWay(_ context.Context, t *torture, a action) error {
 // deaf: a node hears nobody, and is heard.
 func deaf(_ context.Context, t *torture, a action) error {
 	var failed error
-	for _, other := range t.nodes {
+	for _, other := range t.names {
 		if other != a.Nodes[0] {
 			failed = errors.Join(failed, t.network.cut(other, a.Nodes[0]))
 		}
@@ -422,11 +389,11 @@ func slow(_ context.Context, t *torture, a action) error {
 }
 
 func delay(_ context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error { return t.network.delay(node, time.Duration(a.Amount)*time.Millisecond, 0) })
+	return t.each(a.Nodes, func(n *node) error { return t.network.delay(n.process.ID, a.milliseconds(), 0) })
 }
 
 func reorder(_ context.Context, t *torture, a action) error {
-	return each(a.Nodes, func(node string) error { return t.network.delay(node, 0, time.Duration(a.Amount)*time.Millisecond) })
+	return t.each(a.Nodes, func(n *node) error { return t.network.delay(n.process.ID, 0, a.milliseconds()) })
 }
 
 func healNetwork(_ context.Context, t *torture, _ action) error { return t.network.heal() }

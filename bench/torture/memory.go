@@ -21,14 +21,14 @@ const (
 // limitMemory has the kernel bound the memory of each node's process, where it can: what no node may pass then holds under every fault.
 func (t *torture) limitMemory() {
 	var err error
-	if t.groups, err = cluster.BoundMemory((maxMemoryMiB+besideMiB)<<20, t.nodes...); err != nil {
+	if t.groups, err = cluster.BoundMemory((maxMemoryMiB+besideMiB)<<20, t.names...); err != nil {
 		t.say("the kernel does not bound the nodes' memory: this needs root, and control groups: %v", err)
 	}
 }
 
 // checkKilled looks for nodes that the kernel has ended since it was last asked.
 func (t *torture) checkKilled() {
-	for _, node := range t.nodes {
+	for _, node := range t.names {
 		if n := t.groups.KilledForMemory(node); n > t.killed[node] {
 			t.killed[node] = n
 			t.violation("%s took more than %d MiB, and the kernel has ended it: --max-memory is %d MiB", node, maxMemoryMiB+besideMiB, maxMemoryMiB)
@@ -52,10 +52,14 @@ func fillMemory(ctx context.Context, t *torture, _ action) error {
 }
 
 func freeMemory(ctx context.Context, t *torture, _ action) error {
-	freeing, cancel := context.WithTimeout(ctx, fullMax)
+	limit := fullMax
+	if !t.oneFault { // the partner may keep the cluster down for a while yet
+		limit += time.Minute
+	}
+	freeing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := t.load.MakeRoom(freeing); err != nil && ctx.Err() == nil {
-		t.violation("there is no room after deletes, within %s: %v", fullMax, err)
+		t.violation("writes are still refused %s after deleting keys: %v", limit, err)
 	}
 	return nil
 }

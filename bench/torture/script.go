@@ -18,7 +18,7 @@ type script struct {
 	Rounds []round `json:"rounds"`
 }
 
-// round is a time of peace and then of faults, all at once, which are healed together.
+// round is a pause and then up to two overlapping faults, each of which lasts for HoldMS.
 type round struct {
 	// PeaceMS and HoldMS are in milliseconds.
 	PeaceMS int      `json:"peace_ms"`
@@ -45,6 +45,9 @@ func (a action) String() string {
 	}
 	return s
 }
+
+// milliseconds is the amount of a fault whose unit is that.
+func (a action) milliseconds() time.Duration { return time.Duration(a.Amount) * time.Millisecond }
 
 const leader = "leader"
 

@@ -2,8 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -170,17 +168,13 @@ func TestRunKeepsItsBinary(t *testing.T) {
 	}
 }
 
-// Nothing stays broken because something before it could not be healed.
-func TestAllIsHealed(t *testing.T) {
-	before := faults
-	defer func() { faults = before }()
-	var healed []string
-	end := func(_ context.Context, _ *torture, a action) error {
-		healed = append(healed, a.Fault)
-		return context.Canceled
+// Reports and the ledger name runs by their seeds, so a seed keeps its script.
+func TestSeedKeepsItsScript(t *testing.T) {
+	w := newScriptWriter(1798226718482017668, faults, []string{"n1", "n2", "n3"})
+	for range 25 {
+		w.next()
 	}
-	faults = []*fault{{name: "one", kind: ofProcess, end: end}, {name: "other", kind: ofDisk, end: end}}
-	if err := new(torture).heal(t.Context(), []action{{Fault: "one"}, {Fault: "other"}}); !errors.Is(err, context.Canceled) || !slices.Equal(healed, []string{"other", "one"}) {
-		t.Errorf("healed %q, %v", healed, err)
+	if r := w.next(); describe(r.Actions) != "disk-hangs [n3] + replace [n1]" || r.HoldMS != 5996 {
+		t.Errorf("%+v", r)
 	}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -43,22 +41,19 @@ type options struct {
 //	─► replicas equal? all that was acknowledged there? histories linearizable? memory and goroutines back? ─► ledger
 type torture struct {
 	opts    options
-	nodes   []string
+	names   []string         // of the nodes, in order
+	nodes   map[string]*node // by name
 	cluster *cluster.Cluster
 	network *network
 	disks   map[string]*cluster.Disk
-	clocks  map[string]*clock // of processes, once they were set
-	groups  cluster.Groups    // that bound memory; nil: the machine has none
-	killed  map[string]int    // how often the kernel has ended a node for that
+	groups  cluster.Groups // that bound memory; nil: the machine has none
+	killed  map[string]int // how often the kernel has ended a node for that
 	load    *workload.Load
 	began   time.Time
 
 	done     script // what was done, for a replay
 	oneFault bool   // the round under way has one fault
 	struck   map[string]int
-	// stopStutter ends disks' stuttering, which stuttering joins; nil: none do.
-	stopStutter context.CancelFunc
-	stuttering  sync.WaitGroup
 
 	mu         sync.Mutex
 	violations []string
@@ -79,19 +74,16 @@ type result struct {
 	good       time.Duration // how long there was none
 }
 
-// recoveryMax bounds how long a shard may stand still once all is healed (shared/faults.md, check d).
-const recoveryMax = 10 * time.Second
-
 // errMachine means that the machine could not be prepared, which says nothing about what was to run on it.
 var errMachine = errors.New("no disks or network")
 
 // runTorture carries a run out. An error means that it could not be carried out; violations are in the result.
 func runTorture(ctx context.Context, opts options) (*result, error) {
-	t := &torture{opts: opts, struck: make(map[string]int), disks: make(map[string]*cluster.Disk), clocks: make(map[string]*clock),
+	t := &torture{opts: opts, struck: make(map[string]int), disks: make(map[string]*cluster.Disk), nodes: make(map[string]*node),
 		killed: make(map[string]int), began: time.Now()}
 	t.done = script{Seed: opts.seed, Nodes: opts.nodes}
 	for i := range opts.nodes {
-		t.nodes = append(t.nodes, fmt.Sprintf("n%d", i+1))
+		t.names = append(t.names, fmt.Sprintf("n%d", i+1))
 	}
 	ctx, t.bad = context.WithCancel(ctx)
 	defer t.bad()
@@ -103,6 +95,11 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	if err := t.startCluster(ctx); err != nil {
 		return nil, err
 	}
+	supervising, stop := context.WithCancel(context.WithoutCancel(ctx)) // also during the final checks
+	var supervisor sync.WaitGroup
+	supervisor.Go(func() { t.supervise(supervising) })
+	defer supervisor.Wait()
+	defer stop()
 	before, err := t.usage(ctx)
 	if err != nil {
 		return nil, err
@@ -134,6 +131,8 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	if roundsErr == nil && !t.over() {
 		checkErr = t.checkAtEnd(before)
 	}
+	stop()
+	supervisor.Wait()
 	if err := t.done.write(filepath.Join(opts.dir, "script.json")); err != nil {
 		return nil, err
 	}
@@ -177,7 +176,7 @@ func (t *torture) prepare() ([]*fault, error) {
 	if why := needsOfNetwork(); why != "" {
 		t.say("no network faults: this needs %s", why)
 	} else {
-		n, err := newNetwork(t.nodes)
+		n, err := newNetwork(t.names)
 		if err != nil {
 			return nil, err
 		}
@@ -193,9 +192,10 @@ func (t *torture) prepare() ([]*fault, error) {
 	} else {
 		has[clocks] = true
 	}
+	has[thirdClock] = has[clocks] && len(t.names) >= 3
 	has[slowLeaders] = has[namespaces] && has[clocks] && !t.opts.leases
 	t.limitMemory()
-	for _, node := range t.nodes {
+	for _, node := range t.names {
 		d, err := cluster.NewDisk(t.opts.dir, node, t.opts.diskBytes)
 		if errors.Is(err, cluster.ErrNoLoopDisks) {
 			t.say("no power cuts and disk faults: %v", err)
@@ -206,7 +206,7 @@ func (t *torture) prepare() ([]*fault, error) {
 		}
 		t.disks[node] = d
 	}
-	has[disks] = len(t.disks) == len(t.nodes)
+	has[disks] = len(t.disks) == len(t.names)
 	var usable []*fault
 	for _, f := range faults {
 		asked := len(t.opts.only) == 0 || slices.Contains(t.opts.only, f.name)
@@ -218,14 +218,14 @@ func (t *torture) prepare() ([]*fault, error) {
 }
 
 func (t *torture) startCluster(ctx context.Context) error {
-	opts := cluster.Options{Binary: t.opts.binary, Dir: t.opts.dir, Nodes: len(t.nodes), Shards: t.opts.shards,
+	opts := cluster.Options{Binary: t.opts.binary, Dir: t.opts.dir, Nodes: len(t.names), Shards: t.opts.shards,
 		ServerArgs: append([]string{"--pprof", "--max-memory", fmt.Sprintf("%dMiB", maxMemoryMiB)}, t.opts.server...), HTTP: true, Wrap: t.groups.Wrap}
 	if t.opts.leases {
 		opts.ServerArgs = append(opts.ServerArgs, "--lease-reads")
 	}
 	if t.network != nil {
 		opts.Wrap = func(node string) []string { return append(t.groups.Wrap(node), t.network.wrap(node)...) }
-		for i := range t.nodes {
+		for i := range t.names {
 			opts.Hosts = append(opts.Hosts, nodeHost(i))
 		}
 	}
@@ -236,15 +236,15 @@ func (t *torture) startCluster(ctx context.Context) error {
 		return err
 	}
 	t.cluster = c
-	t.say("%d nodes, data in %s", len(t.nodes), t.opts.dir)
+	for _, p := range c.Nodes() {
+		t.nodes[p.ID] = &node{process: p, disk: t.disks[p.ID], report: t}
+	}
+	t.say("%d nodes, data in %s", len(t.names), t.opts.dir)
 	return nil
 }
 
 // clean ends and removes what the run made, except for logs, histories and, after a violation, data.
 func (t *torture) clean() {
-	if err := t.thaw(t.nodes); err != nil { // else processes that hang can't be ended
-		t.say("%v", err)
-	}
 	if t.cluster != nil {
 		t.cluster.Close()
 	}
@@ -267,165 +267,29 @@ func (t *torture) clean() {
 	}
 }
 
-// rounds goes through the script and returns the worst gap of each round with faults. before is what the nodes took until then.
-func (t *torture) rounds(ctx context.Context, usable []*fault, before map[string]usage) (gaps []time.Duration, err error) {
-	writer := newScriptWriter(t.opts.seed, usable, t.nodes)
-	for i := 0; ctx.Err() == nil; i++ {
-		var r round
-		switch {
-		case t.opts.script != nil && i < len(t.opts.script.Rounds):
-			r = t.opts.script.Rounds[i]
-		case t.opts.script != nil || time.Since(t.began) >= t.opts.length:
-			return gaps, nil
-		default:
-			r = writer.next()
+// supervise restarts nodes that have exited, until ctx ends.
+func (t *torture) supervise(ctx context.Context) {
+	for ctx.Err() == nil {
+		if err := t.each(t.names, (*node).supervise); err != nil {
+			t.violation("a node could not be restarted: %v", err)
 		}
-		t.done.Rounds = append(t.done.Rounds, r)
-		gap, err := t.round(ctx, r)
-		if err != nil && ctx.Err() == nil {
-			return gaps, err
-		}
-		if len(r.Actions) > 0 && ctx.Err() == nil {
-			gaps = append(gaps, gap)
-		}
-		if i%checkEvery == checkEvery-1 && ctx.Err() == nil {
-			if err := t.checkMeanwhile(ctx, before); err != nil && ctx.Err() == nil {
-				return gaps, err
+		pauseFor(ctx, 5*pollInterval)
+	}
+}
+
+// each does something to several nodes at the same time.
+func (t *torture) each(names []string, do func(*node) error) error {
+	failed := make([]error, len(names))
+	var running sync.WaitGroup
+	for i, name := range names {
+		running.Go(func() {
+			if err := do(t.nodes[name]); err != nil {
+				failed[i] = fmt.Errorf("%s: %w", name, err)
 			}
-		}
-		if t.over() {
-			return gaps, nil
-		}
+		})
 	}
-	return gaps, nil
-}
-
-func (t *torture) round(ctx context.Context, r round) (gap time.Duration, err error) {
-	pauseFor(ctx, time.Duration(r.PeaceMS)*time.Millisecond)
-	t.load.WorstGap()
-	actions, err := t.aim(ctx, r.Actions)
-	if err != nil {
-		return 0, err
-	}
-	t.oneFault = len(actions) == 1
-	for _, a := range actions {
-		t.struck[a.Fault]++
-		if err := faultNamed(a.Fault).begin(ctx, t, a); err != nil {
-			return 0, fmt.Errorf("%s: %w", a, err)
-		}
-	}
-	pauseFor(ctx, time.Duration(r.HoldMS)*time.Millisecond)
-	if err := t.heal(ctx, actions); err != nil {
-		return 0, err
-	}
-	if err := t.revive(ctx); err != nil {
-		return 0, err
-	}
-	healed := time.Now()
-	for !t.load.Recovered(healed) {
-		if ctx.Err() != nil {
-			return 0, ctx.Err()
-		}
-		if time.Since(healed) > recoveryMax {
-			t.violation("a shard stands still %s after %s was healed: %s\n%s", recoveryMax, describe(actions), t.load.Standing(healed), t.status(ctx))
-			return 0, t.awaitProbes(ctx, healed)
-		}
-		time.Sleep(20 * time.Millisecond) // between two looks at a condition
-	}
-	recovered := time.Since(healed)
-	gap = t.load.WorstGap()
-	operations, _, _ := t.load.Counts()
-	t.say("%-40s held %4.1fs  recovered in %4.1fs  worst gap %4.1fs  %d operations", describe(actions), float64(r.HoldMS)/1000,
-		recovered.Seconds(), gap.Seconds(), operations)
-	return gap, nil
-}
-
-// heal ends faults, all of them although one fails, as it does where the run is interrupted: the checks at its end are for a cluster that is left alone.
-func (t *torture) heal(ctx context.Context, actions []action) (failed error) {
-	// The network first: a node that is cut off can't be waited for.
-	slices.SortStableFunc(actions, func(a, b action) int {
-		return cmp.Compare(faultNamed(a.Fault).kind, faultNamed(b.Fault).kind)
-	})
-	for _, a := range actions {
-		if err := faultNamed(a.Fault).end(ctx, t, a); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("healing %s: %w", a, err))
-		}
-	}
-	return failed
-}
-
-// awaitProbes gives a cluster that stands still more time, so that what follows can be checked all the same.
-func (t *torture) awaitProbes(ctx context.Context, healed time.Time) error {
-	for !t.load.Recovered(healed) {
-		if ctx.Err() != nil || time.Since(healed) > 6*recoveryMax {
-			return fmt.Errorf("the cluster does not recover: %s", t.status(ctx))
-		}
-		time.Sleep(20 * time.Millisecond) // between two looks at a condition
-	}
-	return nil
-}
-
-func describe(actions []action) string {
-	if len(actions) == 0 {
-		return "no fault"
-	}
-	var names []string
-	for _, a := range actions {
-		names = append(names, a.String())
-	}
-	return strings.Join(names, " + ")
-}
-
-// aim resolves "leader".
-func (t *torture) aim(ctx context.Context, actions []action) ([]action, error) {
-	aimed := slices.Clone(actions)
-	for i, a := range aimed {
-		if !slices.Contains(a.Nodes, leader) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, recoveryMax)
-		s, err := t.cluster.AwaitStatus(ctx, cluster.Led)
-		cancel()
-		if err != nil {
-			return nil, err
-		}
-		id, _ := cluster.MostLeading(s)
-		aimed[i].Nodes = []string{id}
-	}
-	return aimed, nil
-}
-
-// start runs a node's process again and waits until it listens.
-func (t *torture) start(ctx context.Context, node string) error {
-	p := t.cluster.Node(node)
-	if p.Running() {
-		return nil
-	}
-	if err := p.Start(); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	return p.AwaitListening(ctx)
-}
-
-// revive starts nodes that ended though nobody killed them, which some may: a disk that hangs or fails ends a process by
-// design, and paused ones may find themselves too late. What they said last is shown.
-func (t *torture) revive(ctx context.Context) error {
-	t.checkKilled()
-	for _, p := range t.cluster.Nodes() {
-		if p.Running() {
-			continue
-		}
-		t.say("%s had ended by itself: %s", p.ID, lastLine(p.LogPath))
-		if text := panicIn(p.LogPath); text != "" {
-			t.violation("%s panicked: %s", p.ID, text)
-		}
-		if err := t.start(ctx, p.ID); err != nil {
-			return err
-		}
-	}
-	return nil
+	running.Wait()
+	return errors.Join(failed...)
 }
 
 func (t *torture) status(ctx context.Context) string {
@@ -433,29 +297,6 @@ func (t *torture) status(ctx context.Context) string {
 	defer cancel()
 	_, err := t.cluster.AwaitStatus(ctx, func(*client.Status) bool { return false })
 	return err.Error()
-}
-
-func lastLine(path string) string {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	lines := strings.Split(strings.TrimSpace(string(data)), "\n")
-	return lines[len(lines)-1]
-}
-
-// panicIn returns the first line of a Go panic or data race in a log; empty: there is none.
-func panicIn(path string) string {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	for line := range strings.SplitSeq(string(data), "\n") {
-		if strings.HasPrefix(line, "panic:") || strings.HasPrefix(line, "fatal error:") || strings.Contains(line, "WARNING: DATA RACE") {
-			return line
-		}
-	}
-	return ""
 }
 
 func pauseFor(ctx context.Context, d time.Duration) {
