@@ -226,6 +226,9 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		resp, err = n.admin.Status(ctx, &ostrakapb.StatusRequest{})
 		return err
 	})
+	if err == nil && resp.GetClusterId() != "" {
+		err = c.cluster.check(resp.GetClusterId())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("status: %w", err)
 	}
@@ -255,7 +258,7 @@ func askAny(ctx context.Context, nodes []*node, ask func(context.Context, *node)
 			return nil
 		}
 		f := understand(err, false, false)
-		if f.remedy == giveUp {
+		if f.remedy == giveUp || f.remedy == verifyCluster {
 			return f.err
 		}
 		if f.detail != nil {

@@ -290,7 +290,7 @@ func (c *Client) understood(ctx context.Context, a *attempt, o outcome) (*ostrak
 
 // over is the error of an operation that must not begin another attempt; nil: it may.
 func (c *Client) over(ctx context.Context, way *course, name *writeName) error {
-	if c.ctx.Err() != nil || ctx.Err() != nil {
+	if c.ctx.Err() != nil || ctx.Err() != nil || c.cluster.mismatch.Load() != nil {
 		return c.ended(ctx, way, name)
 	}
 	return nil
@@ -298,7 +298,11 @@ func (c *Client) over(ctx context.Context, way *course, name *writeName) error {
 
 // ended is the error of an operation that ran out of time, or of a client, between two attempts.
 func (c *Client) ended(ctx context.Context, way *course, name *writeName) error {
-	switch {
+	switch mismatch := c.checkCluster(); {
+	case c.ctx.Err() == nil && mismatch != nil && name.maybeDone:
+		return fmt.Errorf("%w: the retry failed: %v", ErrOutcomeUnknown, mismatch)
+	case c.ctx.Err() == nil && mismatch != nil:
+		return mismatch
 	case c.ctx.Err() == nil:
 		return overtime(ctx, way.attempts, way.last, name.maybeDone)
 	case name.maybeDone:
@@ -468,6 +472,9 @@ func (c *Client) settle(ctx context.Context, way *course, rt *routes, sr *shardR
 		if c.routes.Load() != rt {
 			pause = 0
 		}
+	case verifyCluster:
+		doubt(n, sr)
+		c.refresh(ctx)
 	case goElsewhere:
 		sr.forget(n)
 		// Nobody answered there: the node may have moved, and only the others know. One that took the request was there.

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -32,9 +34,8 @@ type Client struct {
 	cancel context.CancelCauseFunc
 
 	// routes is never nil once New has returned. Written by one fetch at a time.
-	routes atomic.Pointer[routes]
-	// clusterID is set with the first map.
-	clusterID atomic.Pointer[string]
+	routes  atomic.Pointer[routes]
+	cluster clusterIdentity
 	// level is the cluster's format level, the highest that a node told; 0: not known.
 	level atomic.Uint32
 	// underWay is the sum of all backlogs.
@@ -57,13 +58,13 @@ func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, erro
 	c := &Client{
 		cfg:       cfg,
 		endpoints: endpoints,
-		pool:      newPool(&cfg),
 		budget:    newBudget(cfg.retryRate, cfg.retryBurst, time.Now()),
 		spare:     newSpareCalls(),
 	}
 	if c.telemetry, err = newTelemetry(&cfg); err != nil {
 		return nil, err
 	}
+	c.pool = newPool(&cfg, grpc.WithPerRPCCredentials(&c.cluster))
 	c.hedging = newHedging(c)
 	c.pool.header = func() *ostrakapb.Header {
 		return &ostrakapb.Header{ClientId: cfg.clientID[:]}
@@ -121,4 +122,4 @@ func (c *Client) Map() *shard.Map { return c.routes.Load().m }
 func (c *Client) ShardOf(key []byte) shard.ID { return c.Map().ShardOf(shard.SlotOf(key)) }
 
 // ClusterID returns the identity that the cluster was given at its bootstrap.
-func (c *Client) ClusterID() string { return *c.clusterID.Load() }
+func (c *Client) ClusterID() string { return *c.cluster.id.Load() }

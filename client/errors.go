@@ -52,7 +52,8 @@ var (
 	ErrOverflow = errors.New("integer overflow")
 	// ErrAlreadyMember: Bootstrap met a node that belongs to a cluster, or to another plan.
 	ErrAlreadyMember = errors.New("node already belongs to a cluster")
-	// ErrWrongCluster: a node of another cluster answered.
+	// ErrWrongCluster means that a token is from another cluster, or that the client's addresses now lead to another,
+	// as after the cluster was created anew. That cluster was neither read nor written. To use it, call New again.
 	ErrWrongCluster = errors.New("wrong cluster")
 	// ErrUnsupported: the request needs a feature or format level that the cluster does not have.
 	ErrUnsupported = errors.New("not supported by the cluster")
@@ -172,6 +173,8 @@ const (
 	goElsewhere
 	// waitThere: the node asks for patience; send to it again later.
 	waitThere
+	// verifyCluster: the node is of another cluster; find out whether all are.
+	verifyCluster
 	// askLeader: the replica is not known to be new enough for the read.
 	askLeader
 	// newName: the shard does not know the write's session, or what became of its number, any more: see writeName.judge.
@@ -234,7 +237,7 @@ var reasons = map[ostrakapb.Reason]struct {
 	ostrakapb.Reason_REASON_NOT_INTEGER:      {err: ErrNotInteger, remedy: giveUp},
 	ostrakapb.Reason_REASON_OVERFLOW:         {err: ErrOverflow, remedy: giveUp},
 	ostrakapb.Reason_REASON_ALREADY_MEMBER:   {err: ErrAlreadyMember, remedy: giveUp},
-	ostrakapb.Reason_REASON_WRONG_CLUSTER:    {err: ErrWrongCluster, remedy: giveUp},
+	ostrakapb.Reason_REASON_WRONG_CLUSTER:    {err: ErrWrongCluster, remedy: verifyCluster},
 	ostrakapb.Reason_REASON_DEADLINE:         {err: ErrUnavailable, remedy: waitThere},
 	ostrakapb.Reason_REASON_UNSUPPORTED:      {err: ErrUnsupported, remedy: giveUp},
 	ostrakapb.Reason_REASON_SESSION_UNKNOWN:  {err: ErrUnavailable, remedy: newName},

@@ -124,7 +124,7 @@ func (l *Lease) keep(renewed time.Time) {
 			renewed = began
 			l.ask()
 		case l.ctx.Err() != nil: // it was revoked meanwhile
-		case ctx.Err() != nil || errors.Is(err, ErrLeaseLost):
+		case ctx.Err() != nil || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrWrongCluster):
 			l.lose(err)
 		default: // refused for another reason than the time: perhaps not the next time
 			sleep(ctx, l.ttl/20)

@@ -97,7 +97,7 @@ func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) St
 	if version == 0 && index == 0 {
 		return State{}
 	}
-	return State{Index: index, Age: time.Duration(ageMicros) * time.Microsecond, cluster: c.clusterID.Load(), shard: id, version: version}
+	return State{Index: index, Age: time.Duration(ageMicros) * time.Microsecond, cluster: c.cluster.id.Load(), shard: id, version: version}
 }
 
 // TokenOf is the token of a write that told the key's new version, and nothing else: an Increment, say.

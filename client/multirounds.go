@@ -134,7 +134,7 @@ func (m *multi) rounds(ctx context.Context) {
 		if len(pending) == 0 {
 			return
 		}
-		if m.c.ctx.Err() != nil || ctx.Err() != nil {
+		if m.c.ctx.Err() != nil || ctx.Err() != nil || m.c.cluster.mismatch.Load() != nil {
 			m.giveUp(ctx, pending)
 			continue
 		}

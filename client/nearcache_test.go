@@ -380,7 +380,7 @@ func TestAnswersThatAreBehindAreNotKept(t *testing.T) {
 func BenchmarkNearCacheHit(b *testing.B) {
 	c := &Client{}
 	id := "c1"
-	c.clusterID.Store(&id)
+	c.cluster.id.Store(&id)
 	s := newNearShard(&watchPart{shard: 1}, 64<<20)
 	keys := make([][]byte, 10_000)
 	for i := range keys {

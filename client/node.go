@@ -142,7 +142,7 @@ type pool struct {
 	closing sync.WaitGroup
 }
 
-func newPool(cfg *config) *pool {
+func newPool(cfg *config, more ...grpc.DialOption) *pool {
 	options := []grpc.DialOption{
 		grpc.WithStatsHandler(sendWatch{}),
 		grpc.WithDisableRetry(), // gRPC's own transparent retries stay: they resend only what nobody saw
@@ -153,7 +153,7 @@ func newPool(cfg *config) *pool {
 			MinConnectTimeout: connectTimeout,
 		}),
 	}
-	return &pool{dialer: cfg.dialer, options: options, nodes: make(map[string]*node),
+	return &pool{dialer: cfg.dialer, options: append(options, more...), nodes: make(map[string]*node),
 		beat: min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}
 }
 

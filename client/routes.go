@@ -193,6 +193,8 @@ func (c *Client) fetchAny(ctx context.Context) error {
 	next := time.NewTicker(askNextAfter)
 	defer next.Stop()
 	var errs []error
+	found := false
+	defer func() { c.cluster.observe(found, errs) }()
 	for asked, heard := 0, 0; heard < len(nodes); {
 		if asked < len(nodes) {
 			n := nodes[asked]
@@ -209,6 +211,7 @@ func (c *Client) fetchAny(ctx context.Context) error {
 			if a.err == nil {
 				a.err = c.take(a.resp, have)
 			}
+			found = found || a.err == nil
 			if a.err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", a.from.address, a.err))
 			}
@@ -273,8 +276,8 @@ func (c *Client) askMap(ctx context.Context, n *node, have *routes) (*ostrakapb.
 
 // take learns from a node's answer, and swaps its map in if that is newer than have's.
 func (c *Client) take(resp *ostrakapb.MapResponse, have *routes) error {
-	if want := c.clusterID.Load(); want != nil && resp.GetClusterId() != *want {
-		return fmt.Errorf("%w: it is of cluster %s, not %s", ErrWrongCluster, resp.GetClusterId(), *want)
+	if err := c.cluster.check(resp.GetClusterId()); err != nil {
+		return err
 	}
 	c.heardOfLevel(resp.GetFormatLevel())
 	if resp.GetMap() == nil {
@@ -313,7 +316,7 @@ func (c *Client) adopt(m *shard.Map, resp *ostrakapb.MapResponse, have *routes) 
 	}
 	next.keyBytesMax, next.valueBytesMax = resp.GetKeyBytesMax(), resp.GetValueBytesMax()
 	id := resp.GetClusterId()
-	c.clusterID.Store(&id)
+	c.cluster.id.Store(&id)
 	c.routes.Store(next)
 	c.cfg.logger.Debug("map adopted", "epoch", m.Epoch(), "nodes", len(m.Nodes()), "shards", len(m.Shards()))
 

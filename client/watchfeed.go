@@ -225,6 +225,10 @@ func (f *watchFeed) run() {
 	defer f.cancel()
 	var way course
 	for f.ctx.Err() == nil {
+		if err := f.c.checkCluster(); err != nil {
+			f.giveUp(err)
+			continue
+		}
 		rt := f.c.routes.Load()
 		sr := rt.shards[f.shard]
 		if sr == nil { // its slots are elsewhere, with histories of their own
@@ -242,6 +246,9 @@ func (f *watchFeed) run() {
 		}
 		if f.lacking != nil {
 			f.lacking[n] = true
+			if failed.remedy == verifyCluster {
+				f.c.refresh(f.ctx)
+			}
 			continue
 		}
 		// The others come first. One that is cut off from its group would take the next stream too, and tell of nothing.
@@ -418,6 +425,8 @@ func (f *watchFeed) receive(n *node, r *ostrakapb.WatchResponse) *failure {
 			if fail := f.compacted(n, p, positionOf(end.GetRestart())); fail != nil {
 				return fail
 			}
+		case end.GetError().GetField() == "behind": // the wire's name for the position that the token gave
+			p.watch.fail(&InvalidError{Field: "token", Message: end.GetError().GetMessage()})
 		case fail.remedy == giveUp:
 			p.watch.fail(fail.err)
 		default:
