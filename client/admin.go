@@ -89,26 +89,14 @@ func (a *Admin) Bootstrap(ctx context.Context, spec BootstrapSpec) (BootstrapRes
 	}, nil
 }
 
-// roundMin is the least time that is worth another round: with less, nodes that are well would seem to be away.
-const roundMin = 200 * time.Millisecond
-
-// insist asks any node, again and again until the deadline as long as what was asked for could not be done yet.
+// insist asks any node, and retries until the deadline while the request cannot be served yet.
 func (a *Admin) insist(ctx context.Context, ask func(context.Context, *node) error) error {
-	// said is what nodes had to say last. A round that the deadline cuts off hears nothing of them.
-	var said error
-	for round := 1; ; round++ {
-		err := a.any(ctx, ask)
-		if err == nil {
-			return nil
-		}
-		if said == nil || !errors.Is(err, ErrNoEndpoint) {
-			said = err
-		}
-		again := errors.Is(err, ErrUnavailable) && sleep(ctx, backOff(round))
-		if deadline, _ := ctx.Deadline(); !again || time.Until(deadline) < roundMin {
-			return said
-		}
-	}
+	return a.pool.untilReady(ctx, true, func() error { return a.any(ctx, ask) })
+}
+
+// query is insist with WithWaitForReady, and a single round without.
+func (a *Admin) query(ctx context.Context, ask func(context.Context, *node) error) error {
+	return a.pool.untilReady(ctx, a.cfg.waitForReady, func() error { return a.any(ctx, ask) })
 }
 
 // ReplacedReplica is a replica whose place on its node was given to a fresh one.
@@ -207,7 +195,7 @@ func (a *Admin) Status(ctx context.Context) (*Status, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
 	var resp *ostrakapb.StatusResponse
-	err := a.any(ctx, func(ctx context.Context, n *node) (err error) {
+	err := a.query(ctx, func(ctx context.Context, n *node) (err error) {
 		resp, err = n.admin.Status(ctx, &ostrakapb.StatusRequest{})
 		return err
 	})

@@ -46,7 +46,7 @@ type Client struct {
 // client finds the other nodes by itself.
 //
 // Errors: ErrNoEndpoint if no endpoint answered, ErrNotBootstrapped if one answered that belongs to no cluster
-// yet, ErrInvalid for a bad option. New does not retry: whoever wants to wait for a cluster calls it again.
+// yet, ErrInvalid for a bad option. New tries each endpoint once, unless given [WithWaitForReady].
 func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, error) {
 	cfg, err := newConfig(opts)
 	if err != nil {
@@ -81,21 +81,24 @@ func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, erro
 	return c, nil
 }
 
+// start fetches the first map.
 func (c *Client) start(ctx context.Context) error {
 	ctx, cancel := c.cfg.bounded(ctx)
 	defer cancel()
-	err := c.fetchAny(ctx)
-	switch {
-	case c.routes.Load() != nil:
-		return nil
-	case errors.Is(err, ErrNotBootstrapped):
-		return fmt.Errorf("%w; make a cluster with `ostraka cluster bootstrap --nodes ID=ADDRESS,…`", err)
-	case errors.Is(err, ErrUnavailable):
-		return fmt.Errorf("%w: %w", ErrNoEndpoint, err)
-	case err == nil:
-		return fmt.Errorf("%w: a node answered without a map", ErrNoEndpoint)
-	}
-	return err
+	return c.pool.untilReady(ctx, c.cfg.waitForReady, func() error {
+		err := c.fetchAny(ctx)
+		switch {
+		case c.routes.Load() != nil:
+			return nil
+		case errors.Is(err, ErrNotBootstrapped):
+			return fmt.Errorf("%w; make a cluster with `ostraka cluster bootstrap --nodes ID=ADDRESS,…`", err)
+		case errors.Is(err, ErrUnavailable):
+			return fmt.Errorf("%w: %w", ErrNoEndpoint, err)
+		case err == nil:
+			return fmt.Errorf("%w: a node answered without a map", ErrNoEndpoint)
+		}
+		return err
+	})
 }
 
 // Close ends the calls that are under way, closes all connections and waits for the client's goroutines.

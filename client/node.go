@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -181,6 +182,39 @@ func (p *pool) node(address string) (*node, error) {
 		silence: p.silence, silent: n.suspectSilent, spoke: n.trust}
 	p.nodes[address] = n
 	return n, nil
+}
+
+// roundMin is the least time that is worth another round: with less, healthy nodes would seem unreachable.
+const roundMin = 200 * time.Millisecond
+
+// untilReady runs round, which asks all endpoints for something that is not bound to a shard. With wait it repeats
+// that while the error is ErrUnavailable and ctx, which must have a deadline, allows.
+func (p *pool) untilReady(ctx context.Context, wait bool, round func() error) error {
+	var reported error
+	for n := 1; ; n++ {
+		err := round()
+		if err == nil {
+			return nil
+		}
+		// What a node said is worth more than the silence of a later round, which the deadline may have cut short.
+		if reported == nil || !errors.Is(err, ErrNoEndpoint) {
+			reported = err
+		}
+		again := wait && errors.Is(err, ErrUnavailable) && sleep(ctx, backOff(n))
+		if deadline, _ := ctx.Deadline(); !again || time.Until(deadline) < roundMin {
+			return reported
+		}
+		p.redial()
+	}
+}
+
+// redial ends gRPC's pause between connection attempts, which grows to redialMax.
+func (p *pool) redial() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, n := range p.nodes {
+		n.hurry()
+	}
 }
 
 // keep closes the nodes whose address is not in use any more. Calls that are still under way on one of them

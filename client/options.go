@@ -36,6 +36,7 @@ type config struct {
 	traces         trace.TracerProvider // nil: none are made
 	metrics        metric.MeterProvider // nil: nothing is measured
 	near           []nearConfig
+	waitForReady bool
 	hedge          bool
 	hedgeAfter     time.Duration // 0: adapts
 	// clientID is drawn at random: two clients with one identity would be taken for each other.
@@ -50,6 +51,11 @@ func WithTimeout(d time.Duration) Option { return func(c *config) { c.timeout = 
 // said nothing at all for as long, to anybody. Else it waits for its answer: to ask again would only give a busy node more to do. Default:
 // DefaultAttemptTimeout.
 func WithAttemptTimeout(d time.Duration) Option { return func(c *config) { c.attemptTimeout = d } }
+
+// WithWaitForReady makes [New] wait for a cluster that is starting: it retries until its deadline while no endpoint
+// answers or the nodes are not bootstrapped. [Admin.Status] and [Admin.Usage] likewise wait for a node to answer. Without
+// the option these three try each endpoint once. Reads, writes and the other methods of Admin always retry.
+func WithWaitForReady() Option { return func(c *config) { c.waitForReady = true } }
 
 // WithDialer replaces the way in which connections are made, for proxies and tests.
 func WithDialer(dial func(ctx context.Context, address string) (net.Conn, error)) Option {

@@ -54,7 +54,7 @@ func (a *Admin) Usage(ctx context.Context, slots bool, keys int) (*Usage, error)
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
 	var resp *ostrakapb.UsageResponse
-	if err := a.any(ctx, func(ctx context.Context, n *node) (err error) {
+	if err := a.query(ctx, func(ctx context.Context, n *node) (err error) {
 		resp, err = n.admin.Usage(ctx, &ostrakapb.UsageRequest{Slots: slots, Keys: uint32(max(keys, 0))})
 		return err
 	}); err != nil {
