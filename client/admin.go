@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -65,8 +67,10 @@ type BootstrapResult struct {
 // Errors: ErrAlreadyMember if a node belongs to another cluster or plan, ErrInvalid for a plan that cannot be,
 // ErrNoEndpoint or ErrUnavailable if nodes cannot be reached in time.
 func (a *Admin) Bootstrap(ctx context.Context, spec BootstrapSpec) (BootstrapResult, error) {
-	if spec.Shards < 0 || spec.Replicas < 0 {
-		return BootstrapResult{}, &InvalidError{Field: "shards and replicas", Message: "must not be negative"}
+	// The node knows the real bounds. These keep the numbers from wrapping around on the way.
+	if err := cmp.Or(checkRange("shards", spec.Shards, 0, math.MaxUint32),
+		checkRange("replicas", spec.Replicas, 0, math.MaxUint32)); err != nil {
+		return BootstrapResult{}, err
 	}
 	req := &ostrakapb.BootstrapRequest{Shards: uint32(spec.Shards), Replicas: uint32(spec.Replicas)}
 	for _, n := range spec.Nodes {

@@ -142,6 +142,17 @@ func (e *InvalidError) Error() string {
 // Is makes errors.Is(err, ErrInvalid) true.
 func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
+// checkRange returns an *InvalidError unless n is in [least, most].
+func checkRange(field string, n int, least, most int64) error {
+	switch {
+	case int64(n) < least:
+		return &InvalidError{Field: field, Message: fmt.Sprintf("must be at least %d, got %d", least, n)}
+	case int64(n) > most:
+		return &InvalidError{Field: field, Message: fmt.Sprintf("must be at most %d, got %d", most, n)}
+	}
+	return nil
+}
+
 // CrossSlotError names two keys of an atomic batch that are of different slots. errors.Is(err, ErrCrossSlot).
 type CrossSlotError struct{ Keys [2][]byte }
 

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -304,10 +306,13 @@ func (c *Client) checkSizes(key, value []byte) error {
 
 func fromMillis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// toMillis rounds up: a key lives at least as long as was asked.
+// ttlMax is the longest whole number of milliseconds that a time.Duration holds.
+const ttlMax = math.MaxInt64 / time.Millisecond * time.Millisecond
+
+// toMillis rounds up, so that a key lives at least as long as was asked.
 func toMillis(ttl time.Duration) (int64, error) {
-	if ttl <= 0 {
-		return 0, &InvalidError{Field: "ttl", Message: "must be positive"}
+	if ttl < time.Millisecond || ttl > ttlMax {
+		return 0, &InvalidError{Field: "ttl", Message: fmt.Sprintf("must be from 1ms to 292 years, got %s", ttl)}
 	}
 	ms := ttl.Milliseconds()
 	if fromMillis(ms) < ttl {

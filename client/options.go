@@ -23,6 +23,9 @@ const (
 	DefaultRetryBurst       = 1000
 )
 
+// attemptTimeoutMax leaves room for the multiples of the attempt timeout that the client computes.
+const attemptTimeoutMax = 100 * 365 * 24 * time.Hour
+
 // Option configures a Client or an Admin.
 type Option func(*config)
 
@@ -36,7 +39,7 @@ type config struct {
 	traces         trace.TracerProvider // nil: none are made
 	metrics        metric.MeterProvider // nil: nothing is measured
 	near           []nearConfig
-	waitForReady bool
+	waitForReady   bool
 	hedge          bool
 	hedgeAfter     time.Duration // 0: adapts
 	// clientID is drawn at random: two clients with one identity would be taken for each other.
@@ -97,11 +100,13 @@ func newConfig(opts []Option) (config, error) {
 		return config{}, &InvalidError{Field: "timeout", Message: "must be positive"}
 	case cfg.attemptTimeout <= 0:
 		return config{}, &InvalidError{Field: "attempt timeout", Message: "must be positive"}
+	case cfg.attemptTimeout > attemptTimeoutMax:
+		return config{}, &InvalidError{Field: "attempt timeout", Message: "must be at most 100 years"}
 	case slices.ContainsFunc(cfg.near, func(n nearConfig) bool { return n.bytes <= 0 }):
-		return config{}, &InvalidError{Field: "near cache", Message: "must have room"}
+		return config{}, &InvalidError{Field: "near cache", Message: "the size must be positive"}
 	case cfg.hedgeAfter < 0:
 		return config{}, &InvalidError{Field: "hedging", Message: "must not be negative"}
-	case cfg.retryRate <= 0 || cfg.retryBurst < 1:
+	case !(cfg.retryRate > 0) || cfg.retryBurst < 1: // NaN too
 		return config{}, &InvalidError{Field: "retry budget", Message: "must be positive"}
 	}
 	return cfg, nil

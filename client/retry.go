@@ -47,15 +47,15 @@ func (b *budget) draw(now time.Time, patience time.Duration) (time.Duration, boo
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fillLocked(now)
-	var wait time.Duration
+	var wait float64 // nanoseconds; at a low rate more than a Duration holds
 	if b.tokens < 1 {
-		wait = time.Duration((1 - b.tokens) / b.perSecond * float64(time.Second))
+		wait = (1 - b.tokens) / b.perSecond * float64(time.Second)
 	}
-	if wait > patience {
+	if wait > float64(patience) {
 		return 0, false
 	}
 	b.tokens--
-	return wait, true
+	return time.Duration(wait), true
 }
 
 // spare takes a token if half of all are left then: for what is not needed as retries are.

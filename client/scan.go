@@ -2,10 +2,12 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -75,8 +77,8 @@ type scanOption func(*scanOptions)
 
 func (o scanOption) scan(s *scanOptions) { o(s) }
 
-// Limit ends a scan after n items; 0 or less: no limit.
-func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = max(n, 0) }) }
+// Limit ends a scan after n items; 0 means no limit.
+func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = n }) }
 
 // PageSize sets how many items of a shard are fetched and held at once; default 256. A scan holds at most one
 // page for each shard.
@@ -103,8 +105,9 @@ func (c *Client) Scan(ctx context.Context, keys KeyRange, opts ...ScanOption) it
 		opt.scan(&o)
 	}
 	return func(yield func(Item, error) bool) {
-		if o.pageSize < 1 {
-			yield(Item{}, &InvalidError{Field: "page size", Message: "must be positive"})
+		if err := cmp.Or(checkRange("limit", o.limit, 0, math.MaxInt),
+			checkRange("page size", o.pageSize, 1, math.MaxUint32)); err != nil {
+			yield(Item{}, err)
 			return
 		}
 		demand, err := c.demandOf(&o.read)

@@ -48,14 +48,20 @@ type LargeKey struct {
 	Bytes int64      `json:"bytes"`
 }
 
+// usageKeysMax is the most keys that a node reports.
+const usageKeysMax = 128
+
 // Usage tells how the cluster is used: of all slots if slots is set, and of at most keys of the hottest and of the largest keys (up to 128;
 // of the largest 16 of each shard are known). Errors: ErrNoEndpoint, ErrUnavailable.
 func (a *Admin) Usage(ctx context.Context, slots bool, keys int) (*Usage, error) {
+	if err := checkRange("keys", keys, 0, usageKeysMax); err != nil {
+		return nil, err
+	}
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
 	var resp *ostrakapb.UsageResponse
 	if err := a.query(ctx, func(ctx context.Context, n *node) (err error) {
-		resp, err = n.admin.Usage(ctx, &ostrakapb.UsageRequest{Slots: slots, Keys: uint32(max(keys, 0))})
+		resp, err = n.admin.Usage(ctx, &ostrakapb.UsageRequest{Slots: slots, Keys: uint32(keys)})
 		return err
 	}); err != nil {
 		return nil, fmt.Errorf("usage: %w", err)

@@ -330,7 +330,7 @@ func (w *Watch) pop() (change Change, found bool, err error) {
 }
 
 // roomyLocked reports whether so much room has become free that the node should hear of it.
-func (p *watchPart) roomyLocked() bool { return p.owed >= (p.watch.window+1)/2 }
+func (p *watchPart) roomyLocked() bool { return p.owed > (p.watch.window-1)/2 }
 
 // giveBack returns the room that has become free, of which the node is being told.
 func (p *watchPart) giveBack() (bytes int64) {

@@ -47,7 +47,7 @@ func TestBatchCommand(t *testing.T) {
 			`{"met":true,"version":3,"results":[{"op":"incr","key":"{t}n","number":-2},{"op":"set","key":"{t}s"},{"op":"persist","key":"{t}s"}],"token":"…"}` + "\n", ""},
 		{`{"then": [{"op": "incr", "key": "{t}n"}, {"op": "incr", "key": "{t}s"}]}`, "-f -", exitError, "", `then[1], key "{t}s": value is not an integer`},
 		{`{"then": [{"op": "incr", "key": "{t}n"}, {"op": "incr", "key": "n"}]}`, "-f -", exitUsage, "", "keys of different slots"},
-		{`{"then": [{"op": "expire", "key": "{t}n"}]}`, "-f -", exitUsage, "", "ttl: must be positive"},
+		{`{"then": [{"op": "expire", "key": "{t}n"}]}`, "-f -", exitUsage, "", "ttl: must be from 1ms"},
 		{`{"then": [{"op": "get", "key": "{t}n"}]}`, "-f -", 0, "{t}n\t-2\n", ""},
 		{`{"then": [{"op": "set", "key": "{t}h", "value": "", "lease": "{t}n"}, {"op": "del", "key": "{t}n"}, {"op": "get", "key": "{t}h"}]}`, "-f -", 0,
 			"{t}h\tOK\n{t}n\tdeleted\n{t}h\tnot found\n", ""},
