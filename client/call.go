@@ -103,7 +103,9 @@ func (c *Client) repeat(ctx context.Context, k *kind, o operation, a *attempt) e
 	if c.telemetry == nil {
 		return c.admit(ctx, k, o, a)
 	}
-	return c.telemetry.observe(ctx, k.name, a, func(ctx context.Context) error { return c.admit(ctx, k, o, a) })
+	return c.telemetry.observe(ctx, k.name, func(ctx context.Context) callReport {
+		return callReport{err: c.admit(ctx, k, o, a), last: a}
+	})
 }
 
 // admit is repeat but for telemetry: it gives the operation its time, and a place in its shard's backlog.

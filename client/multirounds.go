@@ -35,6 +35,8 @@ type multi struct {
 	shards map[shard.ID]*multiShard
 	// opsMax shrinks when a message turns out too large as a whole.
 	opsMax int
+	// last is the latest attempt of any part, for telemetry.
+	last attempt
 }
 
 // multiShard is a shard on the way of a multi-operation.
@@ -98,14 +100,13 @@ func (m *multi) run(ctx context.Context) {
 		m.rounds(ctx)
 		return
 	}
-	_ = m.c.telemetry.observe(ctx, m.name, nil, func(ctx context.Context) error {
+	_ = m.c.telemetry.observe(ctx, m.name, func(ctx context.Context) callReport {
 		m.rounds(ctx)
-		for i := range m.parts {
-			if err := m.parts[i].err; err != nil {
-				return err
-			}
+		r := callReport{last: &m.last, keys: len(m.parts)}
+		for i := 0; i < len(m.parts) && r.err == nil; i++ {
+			r.err = m.parts[i].err
 		}
-		return nil
+		return r
 	})
 }
 
@@ -210,6 +211,7 @@ func (m *multi) pack(rt *routes, pending []*part) (messages []*message, waiting 
 			continue
 		}
 		n := p.shard.node(sr, m.stale && !p.leads)
+		m.last.node, m.last.route, m.last.number = n, sr, uint32(p.shard.way.attempts)
 		large := p.bytes > pipelineValueBytesMax || p.unheard >= unheardMax
 		i := slices.IndexFunc(open, func(msg *message) bool { return msg.node == n && msg.large == large })
 		if i < 0 || len(open[i].parts) >= m.opsMax || open[i].bytes+p.bytes > messageBodyMax {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
@@ -48,8 +49,10 @@ func monotonic(t time.Time) int64 { return int64(t.Sub(longAgo)) }
 // node is the client's end of one address: a connection, made at its first use, shared by all calls.
 type node struct {
 	address string
-	conn    *grpc.ClientConn
-	kv      ostrakapb.KVClient
+	// attributes describe the address to OpenTelemetry.
+	attributes []attribute.KeyValue
+	conn       *grpc.ClientConn
+	kv         ostrakapb.KVClient
 	// pipeline carries the small operations.
 	pipeline *pipeline
 	admin    ostrakapb.AdminClient
@@ -173,10 +176,11 @@ func (p *pool) node(address string) (*node, error) {
 		return nil, &InvalidError{Field: "address " + address, Message: err.Error()}
 	}
 	n := &node{
-		address: address,
-		conn:    conn,
-		kv:      ostrakapb.NewKVClient(conn),
-		admin:   ostrakapb.NewAdminClient(conn),
+		address:    address,
+		attributes: serverAttributes(address),
+		conn:       conn,
+		kv:         ostrakapb.NewKVClient(conn),
+		admin:      ostrakapb.NewAdminClient(conn),
 	}
 	n.pipeline = &pipeline{kv: n.kv, header: p.header, beat: p.beat, suspect: func(sr *shardRoute) { doubt(n, sr) },
 		silence: p.silence, silent: n.suspectSilent, spoke: n.trust}

@@ -3,26 +3,34 @@ package client
 import (
 	"context"
 	"errors"
+	"net"
+	"strconv"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
+	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 )
 
 // instrumentation is the client's name in OpenTelemetry.
 const instrumentation = "github.com/ostraka-db/ostraka/client"
 
-// WithTracing makes a span of each call, of kind client and named by the operation ("get", "multi-set"), as the OpenTelemetry conventions for
-// databases have it: db.system.name is ostraka, error.type one of the words of an error's kind, and ostraka.attempts, ostraka.shard and server.address
-// tell of the last attempt of calls for one shard. Keys and values are left out. A scan has a span for each page,
-// a [Consistent] one only for the first page of each shard.
+// WithTracing creates a client span for each call, named after the operation ("get", "multi-set"). Its attributes
+// follow OpenTelemetry's conventions for databases: db.system.name ("ostraka"), db.operation.name, server.address and
+// server.port of the node tried last, error.type, and db.operation.batch.size for several keys. Calls for one shard
+// add ostraka.shard and ostraka.attempts. Keys and values are not recorded.
+//
+// A scan has one span per page; a [Consistent] scan only for the first page of each shard.
 func WithTracing(p trace.TracerProvider) Option { return func(c *config) { c.traces = p } }
 
-// WithMetrics measures each call in db.client.operation.duration, a histogram in seconds by db.operation.name and error.type. What a near cache
-// answers is no call: ostraka.client.near_cache.reads counts the keys that were looked for there, by whether they were a hit,
-// and ostraka.client.hedges the stale reads that were sent twice, by whether the second sending won.
+// WithMetrics records these metrics:
+//
+//   - db.client.operation.duration: a histogram of calls in seconds, retries included, by db.system.name,
+//     db.operation.name, server.address, server.port and error.type. Near cache hits are not in it.
+//   - ostraka.client.near_cache.reads: keys looked up in a near cache, by hit.
+//   - ostraka.client.hedges: stale reads sent to a second replica, by whether that one won.
 func WithMetrics(p metric.MeterProvider) Option { return func(c *config) { c.metrics = p } }
 
 // telemetry tells OpenTelemetry of calls; nil: nobody listens.
@@ -32,6 +40,8 @@ type telemetry struct {
 	nearReads metric.Int64Counter
 	hedges    metric.Int64Counter
 }
+
+var dbSystem = semconv.DBSystemNameKey.String("ostraka")
 
 // nearHit and nearMiss are made once: a hit takes less time than it does to make them.
 var (
@@ -92,39 +102,65 @@ func (t *telemetry) near(ctx context.Context, hit bool) {
 	t.nearReads.Add(ctx, 1, option)
 }
 
-// observe makes a call and tells of it. a is the call's last attempt afterwards; nil: it had many.
-func (t *telemetry) observe(ctx context.Context, name string, a *attempt, call func(context.Context) error) error {
-	operation := attribute.String("db.operation.name", name)
-	var span trace.Span
-	if t.tracer != nil {
-		ctx, span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient),
-			trace.WithAttributes(attribute.String("db.system.name", "ostraka"), operation))
-	}
-	began := time.Now()
-	err := call(ctx)
-	if t.duration != nil {
-		attributes := []attribute.KeyValue{operation}
-		if err != nil {
-			attributes = append(attributes, attribute.String("error.type", errorType(err)))
-		}
-		t.duration.Record(ctx, time.Since(began).Seconds(), metric.WithAttributes(attributes...))
-	}
-	if span != nil {
-		if a != nil && a.node != nil {
-			span.SetAttributes(attribute.Int("ostraka.attempts", int(a.number)), attribute.Int("ostraka.shard", int(a.route.id)),
-				attribute.String("server.address", a.node.address))
-		}
-		if err != nil {
-			span.SetAttributes(attribute.String("error.type", errorType(err)))
-			span.SetStatus(codes.Error, err.Error())
-		}
-		span.End()
-	}
-	return err
+// callReport is what telemetry learns of a finished call.
+type callReport struct {
+	err error
+	// last is the call's last attempt. Its node is nil if there was none.
+	last *attempt
+	// keys counts those of a multi-key call.
+	keys int
 }
 
-// errorType is an error's kind in a word, of which there are few.
-func errorType(err error) string {
+// observe runs a call within a span, and measures it.
+func (t *telemetry) observe(ctx context.Context, name string, call func(context.Context) callReport) error {
+	attributes := append(make([]attribute.KeyValue, 0, 5), dbSystem, semconv.DBOperationName(name))
+	known := len(attributes)
+	var span trace.Span
+	if t.tracer != nil {
+		ctx, span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attributes...))
+	}
+	began := time.Now()
+	r := call(ctx)
+	took := time.Since(began)
+	if r.last.node != nil {
+		attributes = append(attributes, r.last.node.attributes...)
+	}
+	if r.err != nil {
+		attributes = append(attributes, errorType(r.err))
+	}
+	if t.duration != nil {
+		t.duration.Record(ctx, took.Seconds(), metric.WithAttributes(attributes...))
+	}
+	if span == nil {
+		return r.err
+	}
+	span.SetAttributes(attributes[known:]...)
+	switch {
+	case r.keys > 1:
+		span.SetAttributes(semconv.DBOperationBatchSize(r.keys))
+	case r.last.node != nil:
+		span.SetAttributes(attribute.Int("ostraka.attempts", int(r.last.number)),
+			attribute.Int("ostraka.shard", int(r.last.route.id)))
+	}
+	if r.err != nil {
+		span.SetStatus(codes.Error, r.err.Error())
+	}
+	span.End()
+	return r.err
+}
+
+// serverAttributes returns server.address and server.port. An address for a custom dialer may have no port.
+func serverAttributes(address string) []attribute.KeyValue {
+	host, port, _ := net.SplitHostPort(address)
+	number, err := strconv.Atoi(port)
+	if err != nil {
+		return []attribute.KeyValue{semconv.ServerAddress(address)}
+	}
+	return []attribute.KeyValue{semconv.ServerAddress(host), semconv.ServerPort(number)}
+}
+
+// errorType returns the error.type attribute, which must have few distinct values.
+func errorType(err error) attribute.KeyValue {
 	for _, kind := range []struct {
 		err  error
 		word string
@@ -133,18 +169,20 @@ func errorType(err error) string {
 		{ErrOverloaded, "overloaded"},
 		{ErrMemory, "memory"},
 		{ErrTooOld, "too_old"},
+		{ErrWrongCluster, "wrong_cluster"},
 		{ErrUnavailable, "unavailable"},
 		{ErrLimit, "limit"},
 		{ErrNotInteger, "not_integer"},
 		{ErrOverflow, "overflow"},
 		{ErrInvalid, "invalid"},
+		{ErrCrossSlot, "cross_slot"},
 		{ErrLeaseLost, "lease_lost"},
 		{ErrUnsupported, "unsupported"},
 		{ErrClosed, "closed"},
 	} {
 		if errors.Is(err, kind.err) {
-			return kind.word
+			return semconv.ErrorTypeKey.String(kind.word)
 		}
 	}
-	return "other"
+	return semconv.ErrorTypeOther
 }

@@ -13,6 +13,18 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 )
 
+// checkConventions expects the system's name, and host and port apart for a call that reached a node.
+func checkConventions(t *testing.T, attributes attribute.Set) {
+	t.Helper()
+	system, _ := attributes.Value("db.system.name")
+	address, _ := attributes.Value("server.address")
+	port, _ := attributes.Value("server.port")
+	named := (address.AsString() == "n1" || address.AsString() == "n2") && port.AsInt64() == 7400
+	if system.AsString() != "ostraka" || named == attributes.HasValue("error.type") {
+		t.Errorf("attributes: %s", attributes.Encoded(attribute.DefaultEncoder()))
+	}
+}
+
 // Each call has a span and a measurement, the failed ones with the kind of their error, and no key shows in either.
 func TestTelemetry(t *testing.T) {
 	spans := tracetest.NewInMemoryExporter()
@@ -43,8 +55,9 @@ func TestTelemetry(t *testing.T) {
 		if span.Name != want[i].name || failure.AsString() != want[i].failure || (span.Status.Code == codes.Error) != (want[i].failure != "") {
 			t.Errorf("span %d: %s, %v, want %v", i, span.Name, span.Status, want[i])
 		}
-		if address, ok := attributes.Value("server.address"); i < 2 && (!ok || address.AsString() == "") {
-			t.Errorf("span %d names no node: %v", i, span.Attributes)
+		checkConventions(t, attributes)
+		if size, ok := attributes.Value("db.operation.batch.size"); ok != (span.Name == "multi-get") || ok && size.AsInt64() != 2 {
+			t.Errorf("span %s has the batch size %v", span.Name, size.AsInterface())
 		}
 	}
 
@@ -56,6 +69,7 @@ func TestTelemetry(t *testing.T) {
 	for _, point := range all.ScopeMetrics[0].Metrics[0].Data.(metricdata.Histogram[float64]).DataPoints {
 		name, _ := point.Attributes.Value("db.operation.name")
 		failure, _ := point.Attributes.Value("error.type")
+		checkConventions(t, point.Attributes)
 		counts[call{name.AsString(), failure.AsString()}] = point.Count
 	}
 	for _, w := range want {
