@@ -8,6 +8,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -59,7 +60,7 @@ func atomicOp(op *store.Op, r *ostrakapb.AtomicRequest) error {
 		return err
 	}
 	if len(b.Then)+len(b.Else) == 0 {
-		return &fieldError{"then_ops", "there is nothing to do"}
+		return reqerr.Field("then_ops", "there is nothing to do")
 	}
 	if first, other, crosses := raftfsm.CrossSlot(b); crosses {
 		return &crossSlotError{first, other}
@@ -84,7 +85,7 @@ func comparison(c *ostrakapb.Comparison) (store.Comparison, error) {
 	case *ostrakapb.Comparison_Value:
 		compared.Condition, compared.Value = store.CondValue, e.Value
 	default:
-		return compared, &fieldError{"expected", "is missing, or of a kind this node does not know"}
+		return compared, reqerr.Field("expected", "is missing, or of a kind this node does not know")
 	}
 	return compared, nil
 }
@@ -105,9 +106,9 @@ func oneOfBatch(op *store.Op, asked *ostrakapb.Op) error {
 		op.Kind, op.Key = store.OpGet, o.Get.GetKey()
 		return nil
 	case *ostrakapb.Op_Ttl:
-		return &fieldError{"ttl", "not offered in an atomic batch: get tells it"}
+		return reqerr.Field("ttl", "not offered in an atomic batch: get tells it")
 	case *ostrakapb.Op_Atomic:
-		return &fieldError{"atomic", "a batch can't hold another"}
+		return reqerr.Field("atomic", "a batch can't hold another")
 	}
 	_, err := mutationOf(asked, op)
 	return err

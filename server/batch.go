@@ -14,6 +14,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/latency"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -80,10 +81,10 @@ type batch struct {
 func (b *batch) add(c *calls, i int, client *ostrakapb.Header, op *ostrakapb.Op, deadline time.Time) error {
 	if op.GetSet().GetReturnPrevious() || op.GetDelete().GetReturnPrevious() {
 		// The answer's size must be known before anything is written.
-		return &fieldError{"return_previous", "not offered in a batch"}
+		return reqerr.Field("return_previous", "not offered in a batch")
 	}
 	if op.GetAtomic() != nil {
-		return &fieldError{"atomic", "not offered in a batch of independent operations"}
+		return reqerr.Field("atomic", "not offered in a batch of independent operations")
 	}
 	_, err := c.add(uint64(i), client, op, deadline, len(b.results)-i)
 	return err

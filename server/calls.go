@@ -9,6 +9,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -149,7 +150,7 @@ func (c *calls) addWrite(w *raftfsm.Write, client *ostrakapb.Header, op *ostraka
 		return err
 	}
 	if err := c.kv.admitWrite(l.replica, &w.Op, &w.Session, open); err != nil {
-		return &shardError{shard: l.shard, err: err}
+		return reqerr.AtShard(l.shard, err)
 	}
 	if len(l.writes) == 0 {
 		c.busy = append(c.busy, l)
@@ -264,7 +265,7 @@ func settled(id shard.ID, op *store.Op, result store.Result, err error) error {
 		err = refusal(op, result)
 	}
 	if err != nil {
-		return &shardError{shard: id, err: err}
+		return reqerr.AtShard(id, err)
 	}
 	return nil
 }
@@ -291,9 +292,9 @@ func mutationOf(op *ostrakapb.Op, into *store.Op) (*ostrakapb.Header, error) {
 	case *ostrakapb.Op_Atomic:
 		return o.Atomic.GetHeader(), atomicOp(into, o.Atomic)
 	case nil:
-		return nil, &fieldError{"ops", "an operation is empty, or of a kind this node does not know"}
+		return nil, reqerr.Field("ops", "an operation is empty, or of a kind this node does not know")
 	default:
-		return nil, fmt.Errorf("%w: operation %T", errUnsupported, o)
+		return nil, fmt.Errorf("%w: operation %T", reqerr.ErrUnsupported, o)
 	}
 }
 

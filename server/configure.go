@@ -5,13 +5,14 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
 
 // Configure implements ostrakapb.AdminServer: as the meta group's leader, or by passing it on to that.
 func (s *adminService) Configure(ctx context.Context, r *ostrakapb.ConfigureRequest) (*ostrakapb.ConfigureResponse, error) {
 	policy, err := raftfsm.ParseEviction(r.GetEviction())
 	if err != nil {
-		return nil, &fieldError{"eviction", err.Error()}
+		return nil, reqerr.Field("eviction", err.Error())
 	}
 	own, other, err := s.metaLeader(r.GetForwarded())
 	if err != nil {

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
@@ -14,10 +13,8 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
-
-// errPanicked is what a caller hears of a handler that panicked; the log has the rest.
-var errPanicked = errors.New("internal error")
 
 // gate stands around every handler: it counts and times the call, gives it a deadline if it has none, and
 // turns the handler's error into a status.
@@ -84,7 +81,7 @@ func (g *gate) survive(fullMethod string, err *error) {
 	if p := recover(); p != nil {
 		g.logger.Error("a handler panicked", "method", fullMethod, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 		g.metrics.panics.Inc()
-		*err = errPanicked
+		*err = reqerr.ErrPanicked
 	}
 }
 

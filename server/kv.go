@@ -11,17 +11,13 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/latency"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
 // Why a node takes no call on keys at all.
 var (
-	errNotBootstrapped = errors.New("this node belongs to no cluster yet: name it in `ostraka cluster bootstrap --nodes ID=ADDRESS,…`")
-	// errBootstrapUnfinished: the node holds a plan, but was never told that all others do.
-	errBootstrapUnfinished = errors.New("the bootstrap of this node's cluster is unfinished: run `ostraka cluster bootstrap` again as it was run before")
-	// errStarting: the node belongs to a cluster, but the replica asked for does not run yet.
-	errStarting = errors.New("this node is starting")
 	// errDamaged: that may take long, where the shard can't do without the replica.
 	errDamaged = errors.New("the replica on this node is damaged, and is to be replaced")
 )
@@ -114,7 +110,7 @@ func write[Q interface{ GetHeader() *ostrakapb.Header }, R any](ctx context.Cont
 		return answer, err
 	}
 	if err := s.admitWrite(r, op, &session, open); err != nil {
-		return answer, &shardError{shard: id, err: err}
+		return answer, reqerr.AtShard(id, err)
 	}
 	result, err := r.Write(ctx, op, session)
 	if err := settled(id, op, result, err); err != nil {
@@ -203,7 +199,7 @@ func readFailed(id shard.ID, err error) error {
 	if errors.Is(err, raftfsm.ErrOutcomeUnknown) {
 		err = fmt.Errorf("%w: %v", raftfsm.ErrNotConfirmed, err)
 	}
-	return &shardError{shard: id, err: err}
+	return reqerr.AtShard(id, err)
 }
 
 // meets is the refusal of a read that demands a newer state; d may be nil.
@@ -266,12 +262,12 @@ func (r *shardReader) ttl(key []byte, d *raftfsm.Demand) (*ostrakapb.TTLResponse
 // admit returns the map to route by, unless the call is too late or the node takes none. A draining node serves each
 // shard until it has handed it over; from then on the shard's replica here names the new leader.
 func (s *kvService) admit(ctx context.Context, cluster string) (*shard.Map, error) {
-	if err := overdue(ctx); err != nil {
+	if err := reqerr.Overdue(ctx); err != nil {
 		return nil, err
 	}
 	m := s.node.Map()
 	if m == nil {
-		return nil, whyNoMap(s.node)
+		return nil, reqerr.NoMap(s.node)
 	}
 	if own := s.node.ClusterID(); cluster != "" && cluster != own {
 		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, the request is for cluster %.64q",
@@ -308,16 +304,16 @@ func (s *kvService) find(m *shard.Map, id shard.ID) (replica, error) {
 		return r, nil
 	}
 	if _, planned := m.ReplicaOn(id, s.node.NodeID()); planned {
-		why := errStarting
+		why := reqerr.ErrStarting
 		if _, lost := s.node.LostReplicas()[id]; lost {
 			why = errDamaged
 		}
-		return nil, &shardError{shard: id, err: why}
+		return nil, reqerr.AtShard(id, why)
 	}
 	described, known := m.Shard(id)
 	if !known {
-		return nil, &shardError{shard: id, err: fmt.Errorf("%w: there is no such shard at epoch %d", shard.ErrStaleEpoch, m.Epoch())}
+		return nil, &reqerr.ShardError{Shard: id, Err: fmt.Errorf("%w: there is no such shard at epoch %d", shard.ErrStaleEpoch, m.Epoch())}
 	}
-	return nil, &shardError{shard: id, hint: described.Preferred,
-		err: fmt.Errorf("%w: node %s holds no replica at epoch %d", shard.ErrStaleEpoch, s.node.NodeID(), m.Epoch())}
+	return nil, &reqerr.ShardError{Shard: id, Hint: described.Preferred,
+		Err: fmt.Errorf("%w: node %s holds no replica at epoch %d", shard.ErrStaleEpoch, s.node.NodeID(), m.Epoch())}
 }

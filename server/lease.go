@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -26,13 +27,13 @@ const (
 func attach(op *store.Op, lease []byte) error {
 	switch {
 	case op.TTL != 0 || op.KeepTTL:
-		return &fieldError{"lease", "contradicts ttl_ms and keep_ttl: the key lives as long as its lease"}
+		return reqerr.Field("lease", "contradicts ttl_ms and keep_ttl: the key lives as long as its lease")
 	case len(lease) > store.LeaseNameBytesMax:
 		return &limitError{limit: limitLeaseName, max: store.LeaseNameBytesMax, got: len(lease)}
 	case string(lease) == string(op.Key):
-		return &fieldError{"lease", "is the key itself"}
+		return reqerr.Field("lease", "is the key itself")
 	case shard.SlotOf(lease) != shard.SlotOf(op.Key):
-		return &fieldError{"lease", "is in another slot than the key: give both the same {tag}"}
+		return reqerr.Field("lease", "is in another slot than the key: give both the same {tag}")
 	}
 	op.Kind, op.Lease = store.OpAttach, lease
 	return nil
@@ -52,7 +53,7 @@ func leaseRefusal(status store.Status) error {
 	case store.StatusNoLease:
 		return errNoLease
 	case store.StatusLeaseNested:
-		return &fieldError{"lease", "is attached to a lease itself, or the key is a lease of others"}
+		return reqerr.Field("lease", "is attached to a lease itself, or the key is a lease of others")
 	case store.StatusLeaseKeys:
 		return &limitError{limit: limitLeaseKeys, max: store.LeaseKeysMax}
 	case store.StatusLeaseBytes:

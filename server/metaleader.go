@@ -5,6 +5,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -19,7 +20,7 @@ type otherLeader struct {
 func (s *adminService) metaLeader(forwarded bool) (own *raftfsm.Meta, other *otherLeader, err error) {
 	host := s.node.Host()
 	if s.node.Map() == nil || host == nil {
-		return nil, nil, whyNoMap(s.node)
+		return nil, nil, reqerr.NoMap(s.node)
 	}
 	if own = host.Meta(); own != nil && own.IsLeader() {
 		return own, nil, nil

@@ -46,17 +46,6 @@ type nodeView interface {
 	Sync() string
 }
 
-// whyNoMap is the reason for which a node without a map takes no calls.
-func whyNoMap(node nodeView) error {
-	switch {
-	case node.ClusterID() == "":
-		return errNotBootstrapped
-	case node.Adopting():
-		return errBootstrapUnfinished
-	}
-	return errStarting
-}
-
 // replicaSet is where the services find the node's replicas.
 type replicaSet interface {
 	replica(shard.ID) (replica, bool)

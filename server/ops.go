@@ -8,32 +8,21 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
 // Translation between the wire's requests and answers and the store's operations and results.
 
-// errField is a field that is missing, or contradicts another. It comes as a *fieldError.
-var errField = errors.New("invalid field")
-
 // errSessionsLevel: writes with sessions need a format level that the cluster, as far as this node knows, does not have.
 var errSessionsLevel = errors.New("the cluster's format level, as this node knows it, does not allow sessions")
-
-// errUnsupported is asked of a newer node than this.
-var errUnsupported = errors.New("not supported by this node")
 
 // What increment answers with where the key's value stands in its way.
 var (
 	errNotInteger = errors.New("the value is not a decimal int64")
 	errOverflow   = errors.New("the sum would leave the range of int64")
 )
-
-// fieldError names the request's field at fault. It is errField.
-type fieldError struct{ field, problem string }
-
-func (e *fieldError) Error() string        { return e.field + ": " + e.problem }
-func (e *fieldError) Is(target error) bool { return target == errField }
 
 // clientIDBytes is the length of a client's identity.
 const clientIDBytes = len(raftfsm.Session{}.ClientID)
@@ -48,13 +37,13 @@ func sessionOf(client, request *ostrakapb.Header) (session raftfsm.Session, open
 		return session, false, nil
 	}
 	if request.GetRequest() == 0 {
-		return session, false, &fieldError{"header.request", "a write with a client_id needs a number from 1"}
+		return session, false, reqerr.Field("header.request", "a write with a client_id needs a number from 1")
 	}
 	if request.GetSessionBorn() < 0 {
-		return session, false, &fieldError{"header.session_born", "is negative"}
+		return session, false, reqerr.Field("header.session_born", "is negative")
 	}
 	if request.GetSessionBorn() > 0 && request.GetLowestUnanswered() > request.GetRequest() {
-		return session, false, &fieldError{"header.lowest_unanswered", "is above the request's own number"}
+		return session, false, reqerr.Field("header.lowest_unanswered", "is above the request's own number")
 	}
 	lowest := request.GetLowestUnanswered()
 	if request.GetSessionBorn() == 0 {
@@ -89,7 +78,7 @@ func (s *kvService) admitWrite(r replica, op *store.Op, session *raftfsm.Session
 
 func checkClient(h *ostrakapb.Header) error {
 	if n := len(h.GetClientId()); n != 0 && n != clientIDBytes {
-		return &fieldError{"header.client_id", fmt.Sprintf("want 0 or %d bytes, got %d", clientIDBytes, n)}
+		return reqerr.Field("header.client_id", fmt.Sprintf("want 0 or %d bytes, got %d", clientIDBytes, n))
 	}
 	return nil
 }
@@ -112,13 +101,13 @@ func demandOf(r readRequest) (raftfsm.Demand, error) {
 	case ostrakapb.ReadLevel_READ_LEVEL_STALE:
 		d.Level = raftfsm.Stale
 	default:
-		return d, fmt.Errorf("%w: read level %d", errUnsupported, r.GetLevel())
+		return d, fmt.Errorf("%w: read level %d", reqerr.ErrUnsupported, r.GetLevel())
 	}
 	switch age := r.GetMaxAgeUs(); {
 	case age < 0 || age > microsMax:
-		return d, &fieldError{"max_age_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, age)}
+		return d, reqerr.Field("max_age_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, age))
 	case age > 0 && d.Level != raftfsm.Stale:
-		return d, &fieldError{"max_age_us", "is for stale reads"}
+		return d, reqerr.Field("max_age_us", "is for stale reads")
 	default:
 		d.MaxAge = time.Duration(age) * time.Microsecond
 	}
@@ -185,9 +174,9 @@ func setOp(op *store.Op, r *ostrakapb.SetRequest) error {
 	op.ReturnPrevious = r.GetReturnPrevious()
 	switch {
 	case op.TTL < 0 || op.TTL > ttlMillisMax:
-		return &fieldError{"ttl_ms", fmt.Sprintf("want 0 to %d, got %d", ttlMillisMax, op.TTL)}
+		return reqerr.Field("ttl_ms", fmt.Sprintf("want 0 to %d, got %d", ttlMillisMax, op.TTL))
 	case op.TTL != 0 && op.KeepTTL:
-		return &fieldError{"keep_ttl", "contradicts ttl_ms"}
+		return reqerr.Field("keep_ttl", "contradicts ttl_ms")
 	}
 	if len(r.GetLease()) > 0 {
 		if err := attach(op, r.GetLease()); err != nil {
@@ -208,18 +197,18 @@ func setCondition(op *store.Op, c *ostrakapb.Condition) error {
 		return nil
 	case *ostrakapb.Condition_IfAbsent:
 		if !c.IfAbsent {
-			return &fieldError{"condition.if_absent", "false says nothing: leave it out, or give if_exists"}
+			return reqerr.Field("condition.if_absent", "false says nothing: leave it out, or give if_exists")
 		}
 		op.Condition = store.CondAbsent
 	case *ostrakapb.Condition_IfExists:
 		if !c.IfExists {
-			return &fieldError{"condition.if_exists", "false says nothing: leave it out, or give if_absent"}
+			return reqerr.Field("condition.if_exists", "false says nothing: leave it out, or give if_absent")
 		}
 		op.Condition = store.CondExists
 	case *ostrakapb.Condition_IfVersion:
 		op.Condition, op.IfVersion = store.CondVersion, store.Version(c.IfVersion)
 	default:
-		return fmt.Errorf("%w: condition %T", errUnsupported, c)
+		return fmt.Errorf("%w: condition %T", reqerr.ErrUnsupported, c)
 	}
 	return nil
 }
@@ -241,7 +230,7 @@ func appendOp(op *store.Op, r *ostrakapb.AppendRequest) error {
 
 func expireOp(op *store.Op, r *ostrakapb.ExpireRequest) error {
 	if ttl := r.GetTtlMs(); ttl < 1 || ttl > ttlMillisMax {
-		return &fieldError{"ttl_ms", fmt.Sprintf("want 1 to %d, got %d", ttlMillisMax, ttl)}
+		return reqerr.Field("ttl_ms", fmt.Sprintf("want 1 to %d, got %d", ttlMillisMax, ttl))
 	}
 	op.Kind, op.Key, op.TTL = store.OpExpire, r.GetKey(), r.GetTtlMs()
 	return nil

@@ -10,6 +10,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/latency"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -136,7 +137,7 @@ func (a *answerWriter) read(from *shardReader, r *keyRead, received time.Time, d
 	defer func() {
 		if got := recover(); got != nil {
 			a.pipeline.kv.panicked(fmt.Sprint(got), debug.Stack())
-			err = errPanicked
+			err = reqerr.ErrPanicked
 		}
 		if err == nil {
 			a.tally.Add(a.pipeline.kv.durations.ofRead(r), codes.OK, received)

@@ -15,6 +15,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -54,7 +55,7 @@ func (s *kvService) Pipeline(stream grpc.BidiStreamingServer[ostrakapb.PipelineR
 		}
 		p.fail() // for the receiver, which may wait for room that only a sender can make
 	})
-	err = errPanicked // unless receive returns
+	err = reqerr.ErrPanicked // unless receive returns
 	defer func() {
 		if err != nil {
 			cancel() // nobody is there to hear the answers
@@ -141,7 +142,7 @@ func (p *pipeline) receive(stream grpc.ServerStream) error {
 		}
 		message, err := ostrakapb.ReadRequest(frame.Bytes)
 		if err != nil {
-			return &fieldError{"pipeline", err.Error()}
+			return reqerr.Field("pipeline", err.Error())
 		}
 		if message.Calls > pipelineCallsMax {
 			return &limitError{limit: "pipeline_calls_max", max: pipelineCallsMax, got: message.Calls}
@@ -164,11 +165,11 @@ func (p *pipeline) take(message ostrakapb.RequestReader) error {
 	for left := message.Calls; left > 0; left-- {
 		c, _, err := message.Next()
 		if err != nil {
-			return &fieldError{"pipeline.calls", err.Error()}
+			return reqerr.Field("pipeline.calls", err.Error())
 		}
 		op, err := p.ops.Read(c.Op)
 		if err != nil {
-			return &fieldError{"pipeline.calls.op", err.Error()}
+			return reqerr.Field("pipeline.calls.op", err.Error())
 		}
 		if admitted != nil {
 			p.refuse(c.Number, op, admitted)
@@ -189,12 +190,12 @@ func (p *pipeline) begin(client *ostrakapb.Header, c ostrakapb.Call, op *ostraka
 	defer func() {
 		if got := recover(); got != nil {
 			p.kv.panicked(fmt.Sprint(got), debug.Stack())
-			p.refuse(c.Number, op, errPanicked)
+			p.refuse(c.Number, op, reqerr.ErrPanicked)
 		}
 	}()
 	patience := p.kv.node.Limits().RequestTimeout
 	if c.TimeoutMicros < 0 || c.TimeoutMicros > microsMax {
-		p.refuse(c.Number, op, &fieldError{"timeout_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, c.TimeoutMicros)})
+		p.refuse(c.Number, op, reqerr.Field("timeout_us", fmt.Sprintf("want 0 to %d, got %d", microsMax, c.TimeoutMicros)))
 		return
 	}
 	if c.TimeoutMicros > 0 {

@@ -18,6 +18,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -336,7 +337,7 @@ func (s *busyStream) SendMsg(m any) error {
 	if s.messages++; answers.Draining || s.messages == 1000 {
 		return errDrainingTold
 	}
-	s.p.refuse(1, new(ostrakapb.Op), errStarting)
+	s.p.refuse(1, new(ostrakapb.Op), reqerr.ErrStarting)
 	return err
 }
 
@@ -344,7 +345,7 @@ func (s *busyStream) SendMsg(m any) error {
 func TestABusyPipelineDrains(t *testing.T) {
 	p := &pipeline{kv: newKVService(newFakeNode(t)), ctx: t.Context(), calls: new(calls), wake: make(chan struct{}, 1)}
 	p.changed = sync.NewCond(&p.mu)
-	p.refuse(1, new(ostrakapb.Op), errStarting)
+	p.refuse(1, new(ostrakapb.Op), reqerr.ErrStarting)
 	s := &busyStream{p: p, stopping: make(chan struct{})}
 	if err := p.send(s, s.stopping); !errors.Is(err, errDrainingTold) || s.messages == 1000 {
 		t.Errorf("after %d messages: %v", s.messages, err)

@@ -6,6 +6,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
 
 // Reads of a stream take turns to make their answers, in the order in which their shards' memory was ready to be read. There are turns while little
@@ -209,7 +210,7 @@ func (p *pipeline) answer(r *openReads, limit raftfsm.DelayLimit, turn bool) (mo
 	for ; r.answered < len(r.group.reads) && len(*out.buf) < answerMessageBytes; r.answered++ {
 		read := &r.group.reads[r.answered]
 		if late := limit.Refuse(r.queued, read.deadline); late != nil {
-			out.refuse(read.number, p.kv.durations.ofRead(read), r.group.received, &shardError{shard: r.group.shard, err: late})
+			out.refuse(read.number, p.kv.durations.ofRead(read), r.group.received, reqerr.AtShard(r.group.shard, late))
 			refused++
 		} else if turn {
 			r.from.warm(r.group, r.answered)

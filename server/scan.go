@@ -7,6 +7,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -23,9 +24,9 @@ func encodeCursor(next []byte) []byte {
 func decodeCursor(cursor []byte) (next []byte, err error) {
 	switch {
 	case cursor[0] != cursorFormat:
-		return nil, &fieldError{"cursor", fmt.Sprintf("format %d, this node reads %d: begin the scan again", cursor[0], cursorFormat)}
+		return nil, reqerr.Field("cursor", fmt.Sprintf("format %d, this node reads %d: begin the scan again", cursor[0], cursorFormat))
 	case len(cursor) == 1:
-		return nil, &fieldError{"cursor", "truncated"}
+		return nil, reqerr.Field("cursor", "truncated")
 	}
 	return cursor[1:], nil
 }

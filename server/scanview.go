@@ -10,6 +10,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -74,7 +75,7 @@ func (s *kvService) ScanView(stream grpc.BidiStreamingServer[ostrakapb.ScanReque
 			case <-p.view.Broken():
 				return store.ErrViewBroken
 			case <-stopping:
-				stopping, ended = nil, errDraining
+				stopping, ended = nil, reqerr.ErrDraining
 				life.Reset(scanViewGrace)
 			case <-life.C:
 				return ended
@@ -95,7 +96,7 @@ type viewPages struct {
 // openView chooses the moment.
 func (s *kvService) openView(ctx context.Context, r *ostrakapb.ScanRequest) (*viewPages, error) {
 	if len(r.GetCursor()) > 0 {
-		return nil, &fieldError{"cursor", "a page of Scan can't go on as one of ScanView"}
+		return nil, reqerr.Field("cursor", "a page of Scan can't go on as one of ScanView")
 	}
 	from, to, err := scanRange(r)
 	if err != nil {

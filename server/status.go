@@ -13,6 +13,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -48,11 +49,11 @@ type statusRow struct {
 var statusTable = []statusRow{
 	{is: raftfsm.ErrOutcomeUnknown, code: codes.Unknown, reason: ostrakapb.Reason_REASON_OUTCOME_UNKNOWN, outcome: outcomeUnknown},
 	{is: raftfsm.ErrResultForgotten, code: codes.Unknown, reason: ostrakapb.Reason_REASON_RESULT_FORGOTTEN, outcome: outcomeUnknown},
-	{is: errPanicked, code: codes.Internal, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: outcomeUnknown},
+	{is: reqerr.ErrPanicked, code: codes.Internal, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: outcomeUnknown},
 
-	{is: errNotBootstrapped, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
-	{is: errBootstrapUnfinished, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
-	{is: errStarting, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
+	{is: reqerr.ErrNotBootstrapped, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
+	{is: reqerr.ErrBootstrapUnfinished, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
+	{is: reqerr.ErrStarting, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: errDamaged, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: errAnswerFull, code: codes.ResourceExhausted, reason: ostrakapb.Reason_REASON_OVERLOADED, outcome: notDone, retryAfter: time.Millisecond},
 
@@ -71,25 +72,26 @@ var statusTable = []statusRow{
 	{is: errSessionsLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: errBatchesLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: errLeasesLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
-	{is: errDraining, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_DRAINING, outcome: notDone},
+	{is: reqerr.ErrDraining, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_DRAINING, outcome: notDone},
 	{is: store.ErrCompacted, code: codes.OutOfRange, reason: ostrakapb.Reason_REASON_COMPACTED, outcome: notDone},
 	{is: store.ErrViewBroken, code: codes.Aborted, reason: ostrakapb.Reason_REASON_VIEW_LOST, outcome: notDone},
 	{is: errScanTooLong, code: codes.Aborted, reason: ostrakapb.Reason_REASON_VIEW_LOST, outcome: notDone},
 	{is: raftfsm.ErrNoHistory, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: shard.ErrStaleEpoch, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_STALE_EPOCH, outcome: notDone},
 
+	{is: reqerr.ErrLimit, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: errLimit, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: store.ErrKeyTooLarge, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: store.ErrValueTooLarge, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: errCrossSlot, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_CROSS_SLOT, outcome: notDone},
-	{is: errField, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
+	{is: reqerr.ErrField, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: store.ErrKeyEmpty, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "key"},
 	{is: store.ErrTTLInvalid, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "ttl_ms"},
 	{is: store.ErrOpInvalid, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: raftfsm.ErrEvictionLevel, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: raftfsm.ErrNotSpared, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone, retryAfter: time.Second},
 	{is: raftfsm.ErrBadMeta, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
-	{is: errUnsupported, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
+	{is: reqerr.ErrUnsupported, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: ostrakapb.ErrMapFormat, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: errTooOld, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: store.ErrOpUnknown, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
@@ -214,8 +216,8 @@ func describeRow(row statusRow, err error) *ostrakapb.ErrorDetail {
 			d.Outcome = outcomeUnknown
 		}
 	}
-	if f, ok := errors.AsType[*fieldError](err); ok {
-		d.Field, d.Message = f.field, strings.Replace(d.Message, f.Error(), f.problem, 1) // who shows the one names the other
+	if f, ok := errors.AsType[*reqerr.FieldError](err); ok {
+		d.Field, d.Message = f.Field, strings.Replace(d.Message, f.Error(), f.Problem, 1) // who shows the one names the other
 	}
 	if n, ok := errors.AsType[*nodeError](err); ok {
 		d.Node = string(n.node)
@@ -229,8 +231,8 @@ func describeRow(row statusRow, err error) *ostrakapb.ErrorDetail {
 // addPlace says where the caller should have gone.
 func (e explainer) addPlace(d *ostrakapb.ErrorDetail, err error) {
 	var leader shard.NodeID
-	if placed, ok := errors.AsType[*shardError](err); ok {
-		d.Shard, leader = uint32(placed.shard), placed.hint
+	if placed, ok := errors.AsType[*reqerr.ShardError](err); ok {
+		d.Shard, leader = uint32(placed.Shard), placed.Hint
 	}
 	if lead, ok := errors.AsType[*raftfsm.NotLeaderError](err); ok {
 		d.Shard, leader = uint32(lead.Group), lead.Leader
@@ -252,29 +254,13 @@ func addLimit(d *ostrakapb.ErrorDetail, err error) {
 	if l, ok := errors.AsType[*store.LimitError](err); ok {
 		d.Limit, d.LimitMax, d.LimitGot = l.Limit, int64(l.Max), int64(l.Got)
 	}
+	if l, ok := errors.AsType[*reqerr.LimitError](err); ok {
+		d.Limit, d.LimitMax, d.LimitGot = l.Limit, int64(l.Max), int64(l.Got)
+	}
 	if l, ok := errors.AsType[*limitError](err); ok {
 		d.Limit, d.LimitMax, d.LimitGot = l.limit, int64(l.max), int64(l.got)
 	}
 	if m, ok := errors.AsType[*raftfsm.MemoryError](err); ok {
 		d.Limit, d.LimitMax, d.LimitGot, d.Node = limitMemory, m.Limit, m.Used, string(m.Node)
 	}
-}
-
-// shardError is an error met at a shard.
-type shardError struct {
-	shard shard.ID
-	// hint is a node that may lead the shard; empty: none is known.
-	hint shard.NodeID
-	err  error
-}
-
-func (e *shardError) Error() string { return fmt.Sprintf("shard %d: %v", e.shard, e.err) }
-func (e *shardError) Unwrap() error { return e.err }
-
-// overdue is ErrDeadline where a call's time is up or its caller has gone, so that nothing need be done for it.
-func overdue(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("%w: %w", raftfsm.ErrDeadline, err)
-	}
-	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -62,7 +63,7 @@ func TestUnknownOutcomeOutranksEverything(t *testing.T) {
 		for _, err := range []error{
 			fmt.Errorf("%w: %w", raftfsm.ErrOutcomeUnknown, cause),
 			errors.Join(cause, raftfsm.ErrOutcomeUnknown),
-			&shardError{shard: 1, err: fmt.Errorf("%w: %w", cause, raftfsm.ErrOutcomeUnknown)},
+			&reqerr.ShardError{Shard: 1, Err: fmt.Errorf("%w: %w", cause, raftfsm.ErrOutcomeUnknown)},
 		} {
 			if d := wantReason(t, e.status(err), ostrakapb.Reason_REASON_OUTCOME_UNKNOWN); d.GetOutcome() != outcomeUnknown {
 				t.Errorf("%v: %v", err, d)
@@ -99,15 +100,15 @@ func TestDetailsSayWhatPrograms(t *testing.T) {
 	if limited.GetLimit() != limitBatchOps || limited.GetLimitGot() != 9 || limited.GetLimitMax() != 8 {
 		t.Errorf("own limit: %v", limited)
 	}
-	full := e.detail(&shardError{shard: 3, err: &raftfsm.MemoryError{Node: "n3", Used: 9, Limit: 8}})
+	full := e.detail(&reqerr.ShardError{Shard: 3, Err: &raftfsm.MemoryError{Node: "n3", Used: 9, Limit: 8}})
 	if full.GetNode() != "n3" || full.GetLimit() != limitMemory || full.GetLimitGot() != 9 || full.GetLimitMax() != 8 || full.GetShard() != 3 ||
 		full.GetReason() != ostrakapb.Reason_REASON_MEMORY || full.GetOutcome() != notDone {
 		t.Errorf("memory: %v", full)
 	}
-	if d := e.detail(&fieldError{"ttl_ms", "negative"}); d.GetField() != "ttl_ms" || d.GetReason() != ostrakapb.Reason_REASON_INVALID {
+	if d := e.detail(reqerr.Field("ttl_ms", "negative")); d.GetField() != "ttl_ms" || d.GetReason() != ostrakapb.Reason_REASON_INVALID {
 		t.Errorf("field: %v", d)
 	}
-	d := e.detail(&shardError{shard: 3, hint: "n2", err: shard.ErrStaleEpoch})
+	d := e.detail(&reqerr.ShardError{Shard: 3, Hint: "n2", Err: shard.ErrStaleEpoch})
 	if d.GetShard() != 3 || d.GetLeaderNode() != "n2" || d.GetLeaderAddress() != "n2.test:7400" {
 		t.Errorf("place: %v", d)
 	}

@@ -10,6 +10,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -23,12 +24,12 @@ type verifier interface {
 func (n *Node) Verify(ctx context.Context, req *ostrakapb.VerifyRequest) (*ostrakapb.VerifyResponse, error) {
 	part := n.membership.Load()
 	if part == nil {
-		return nil, whyNoMap(n)
+		return nil, reqerr.NoMap(n)
 	}
 	id := shard.ID(req.GetShard())
 	described, ok := part.newestMap().Shard(id)
 	if !ok || req.GetFrom() > store.SlotCount {
-		return nil, &fieldError{"shard", fmt.Sprintf("there is no shard %d, or no slot %d", id, req.GetFrom())}
+		return nil, reqerr.Field("shard", fmt.Sprintf("there is no shard %d, or no slot %d", id, req.GetFrom()))
 	}
 	result, err := part.host.Verify(ctx, id, uint16(req.GetFrom()), true)
 	if err == nil {
@@ -36,14 +37,14 @@ func (n *Node) Verify(ctx context.Context, req *ostrakapb.VerifyRequest) (*ostra
 	}
 	lead, elsewhere := errors.AsType[*raftfsm.NotLeaderError](err)
 	if !elsewhere || req.GetForwarded() {
-		return nil, &shardError{shard: id, err: err}
+		return nil, reqerr.AtShard(id, err)
 	}
 	to := lead.Leader
 	if to == "" {
 		to = described.Preferred // who has no replica of it knows no leader
 	}
 	if to == n.NodeID() {
-		return nil, &shardError{shard: id, err: err}
+		return nil, reqerr.AtShard(id, err)
 	}
 	conn, err := n.transport.Conn(to)
 	if err != nil {
@@ -127,7 +128,7 @@ func decodeSums(encoded []*ostrakapb.SlotSum) ([]raftfsm.SlotSum, error) {
 	sums := make([]raftfsm.SlotSum, len(encoded))
 	for i, e := range encoded {
 		if e.GetSlot() >= store.SlotCount {
-			return nil, fmt.Errorf("%w: slot %d", errField, e.GetSlot())
+			return nil, fmt.Errorf("%w: slot %d", reqerr.ErrField, e.GetSlot())
 		}
 		sums[i] = raftfsm.SlotSum{Slot: uint16(e.GetSlot()), Kept: decodeFigures(e.GetKept())}
 		if sums[i].Counted = sums[i].Kept; e.GetCounted() != nil {

@@ -16,6 +16,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -44,9 +45,6 @@ const (
 	// usedKeysMax bounds the keys that one Position tells of. Clients tell 1,024 at most.
 	usedKeysMax = 4096
 )
-
-// errDraining: the node is about to stop, and watches should go on elsewhere.
-var errDraining = errors.New("the node is stopping")
 
 // Position implements ostrakapb.KVServer.
 func (s *kvService) Position(ctx context.Context, r *ostrakapb.PositionRequest) (*ostrakapb.PositionResponse, error) {
@@ -217,7 +215,7 @@ func (s *watchCall) take(r *ostrakapb.WatchRequest) error {
 	}
 	for _, c := range r.GetCredit() {
 		if c.GetBytes() < 0 {
-			return &fieldError{"credit.bytes", fmt.Sprintf("must not be negative, got %d", c.GetBytes())}
+			return reqerr.Field("credit.bytes", fmt.Sprintf("must not be negative, got %d", c.GetBytes()))
 		}
 		s.lend(c.GetWatch(), c.GetBytes())
 	}
@@ -250,7 +248,7 @@ func (s *watchCall) create(c *ostrakapb.WatchCreate) error {
 		err = s.checkPosition(w.behind)
 	}
 	if errors.Is(err, raftfsm.ErrNotConfirmed) {
-		return &shardError{shard: s.hub.shard, err: err} // the client goes on at another replica
+		return reqerr.AtShard(s.hub.shard, err) // the client goes on at another replica
 	}
 	if err == nil {
 		err = s.hubs.counts.take(w, s.limits)
@@ -269,7 +267,7 @@ func (s *watchCall) create(c *ostrakapb.WatchCreate) error {
 	if refused {
 		s.hubs.counts.give(w)
 		if twice {
-			return &fieldError{"watch", "the number is in use"}
+			return reqerr.Field("watch", "the number is in use")
 		}
 		return nil
 	}
@@ -303,8 +301,8 @@ func (s *watchCall) checkPosition(at store.Position) error {
 	if err != nil {
 		return fmt.Errorf("%w: this replica has not reached version %d: %v", raftfsm.ErrNotConfirmed, at.Version, err)
 	}
-	return &fieldError{"behind", fmt.Sprintf("version %d is ahead of the shard, which is at version %d: "+
-		"the position comes from another cluster, or from writes that were lost", at.Version, from.Seen(0).Version)}
+	return reqerr.Field("behind", fmt.Sprintf("version %d is ahead of the shard, which is at version %d: "+
+		"the position comes from another cluster, or from writes that were lost", at.Version, from.Seen(0).Version))
 }
 
 func (s *watchCall) isClosed() bool {
@@ -328,7 +326,7 @@ func (s *watchCall) newWatch(c *ostrakapb.WatchCreate) (*watch, error) {
 		behind: positionFrom(c.GetBehind()), keysOnly: c.GetWithoutValues(),
 		credit: c.GetCredit()}
 	if w.credit < 0 {
-		return nil, &fieldError{"credit", fmt.Sprintf("must not be negative, got %d", w.credit)}
+		return nil, reqerr.Field("credit", fmt.Sprintf("must not be negative, got %d", w.credit))
 	}
 	// One byte more than a key may have: the end of the range of one key of the longest.
 	for _, key := range [][]byte{w.start, w.end} {
@@ -337,7 +335,7 @@ func (s *watchCall) newWatch(c *ostrakapb.WatchCreate) (*watch, error) {
 		}
 	}
 	if len(w.end) > 0 && bytes.Compare(w.start, w.end) >= 0 {
-		return nil, &fieldError{"end", "not behind start"}
+		return nil, reqerr.Field("end", "not behind start")
 	}
 	n := len(w.start)
 	w.single = n > 0 && len(w.end) == n+1 && w.end[n] == 0 && bytes.Equal(w.end[:n], w.start)
@@ -370,7 +368,7 @@ func (s *watchCall) refuse(number uint64, err error, restart *ostrakapb.Position
 }
 
 func (s *watchCall) endOf(number uint64, err error, restart *ostrakapb.Position) *ostrakapb.WatchEnd {
-	return &ostrakapb.WatchEnd{Watch: number, Error: s.explain.detail(&shardError{shard: s.hub.shard, err: err}), Restart: restart}
+	return &ostrakapb.WatchEnd{Watch: number, Error: s.explain.detail(reqerr.AtShard(s.hub.shard, err)), Restart: restart}
 }
 
 // compacted is called by the hub for a watch that it has ended: changes that it needs are lost.
@@ -463,7 +461,7 @@ func (s *watchCall) send(stream grpc.BidiStreamingServer[ostrakapb.WatchRequest,
 				return err
 			}
 		case <-stopping:
-			return errDraining
+			return reqerr.ErrDraining
 		case <-stream.Context().Done():
 			return stream.Context().Err()
 		case <-wake:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -165,7 +166,7 @@ func (h *watchHub) run() {
 func (h *watchHub) end(why error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.over = &shardError{shard: h.shard, err: why}
+	h.over = reqerr.AtShard(h.shard, why)
 	for s := range h.members {
 		s.fail(h.over)
 	}
@@ -452,7 +453,7 @@ func (hs *watchHubs) acquire(id shard.ID, r replica) (*watchHub, error) {
 	}
 	changes, err := r.Changes()
 	if err != nil {
-		return nil, &shardError{shard: id, err: err}
+		return nil, reqerr.AtShard(id, err)
 	}
 	h := newWatchHub(id, changes, r.Leader, &hs.counts)
 	h.streams = 1
