@@ -224,7 +224,7 @@ type UsageRequest struct {
 	Local bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
 	// Tell of slots.
 	Slots bool `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
-	// How many of the hottest and of the largest keys to tell, up to 128 and 16 of each shard.
+	// How many of the hottest and of the largest keys to tell, up to 16 of each shard. More than 128 is refused.
 	Keys          uint32 `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1040,7 +1040,9 @@ type BootstrapResponse struct {
 	Shards    uint32                 `protobuf:"varint,2,opt,name=shards,proto3" json:"shards,omitempty"`
 	Replicas  uint32                 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The nodes had been made this cluster before.
-	Already       bool `protobuf:"varint,4,opt,name=already,proto3" json:"already,omitempty"`
+	Already bool `protobuf:"varint,4,opt,name=already,proto3" json:"already,omitempty"`
+	// For people: nodes whose own address is not the one in the request, and which of the two is used.
+	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1101,6 +1103,13 @@ func (x *BootstrapResponse) GetAlready() bool {
 		return x.Already
 	}
 	return false
+}
+
+func (x *BootstrapResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type StatusRequest struct {
@@ -2422,13 +2431,14 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x10BootstrapRequest\x12*\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x14.ostraka.v1.NodeSpecR\x05nodes\x12\x16\n" +
 	"\x06shards\x18\x02 \x01(\rR\x06shards\x12\x1a\n" +
-	"\breplicas\x18\x03 \x01(\rR\breplicas\"\x80\x01\n" +
+	"\breplicas\x18\x03 \x01(\rR\breplicas\"\x9c\x01\n" +
 	"\x11BootstrapResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06shards\x18\x02 \x01(\rR\x06shards\x12\x1a\n" +
 	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
-	"\aalready\x18\x04 \x01(\bR\aalready\"%\n" +
+	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"\xb6\x03\n" +
 	"\n" +

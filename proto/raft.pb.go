@@ -77,6 +77,54 @@ func (NodePhase) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_raft_proto_rawDescGZIP(), []int{0}
 }
 
+type RefusalCode int32
+
+const (
+	// Any other failure, or the node is of a build that sends no codes.
+	RefusalCode_REFUSAL_CODE_UNSPECIFIED RefusalCode = 0
+	// The replica is not open on the node, perhaps not yet.
+	RefusalCode_REFUSAL_CODE_NO_REPLICA RefusalCode = 1
+)
+
+// Enum value maps for RefusalCode.
+var (
+	RefusalCode_name = map[int32]string{
+		0: "REFUSAL_CODE_UNSPECIFIED",
+		1: "REFUSAL_CODE_NO_REPLICA",
+	}
+	RefusalCode_value = map[string]int32{
+		"REFUSAL_CODE_UNSPECIFIED": 0,
+		"REFUSAL_CODE_NO_REPLICA":  1,
+	}
+)
+
+func (x RefusalCode) Enum() *RefusalCode {
+	p := new(RefusalCode)
+	*p = x
+	return p
+}
+
+func (x RefusalCode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RefusalCode) Descriptor() protoreflect.EnumDescriptor {
+	return file_ostraka_v1_raft_proto_enumTypes[1].Descriptor()
+}
+
+func (RefusalCode) Type() protoreflect.EnumType {
+	return &file_ostraka_v1_raft_proto_enumTypes[1]
+}
+
+func (x RefusalCode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RefusalCode.Descriptor instead.
+func (RefusalCode) EnumDescriptor() ([]byte, []int) {
+	return file_ostraka_v1_raft_proto_rawDescGZIP(), []int{1}
+}
+
 type Handshake struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Version of these node-to-node messages.
@@ -172,8 +220,10 @@ type HelloResponse struct {
 	// The plan the node has adopted, where it has: lets a repeated bootstrap go on.
 	Plan *BootstrapPlan `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
 	// Nodes whose addresses the answering node knows.
-	Nodes         []*MapNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Phase         NodePhase  `protobuf:"varint,4,opt,name=phase,proto3,enum=ostraka.v1.NodePhase" json:"phase,omitempty"`
+	Nodes []*MapNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Phase NodePhase  `protobuf:"varint,4,opt,name=phase,proto3,enum=ostraka.v1.NodePhase" json:"phase,omitempty"`
+	// The node was told which address to advertise, and does not take the one that a bootstrap names.
+	AddressFixed  bool `protobuf:"varint,5,opt,name=address_fixed,json=addressFixed,proto3" json:"address_fixed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,6 +284,13 @@ func (x *HelloResponse) GetPhase() NodePhase {
 		return x.Phase
 	}
 	return NodePhase_NODE_PHASE_UNSPECIFIED
+}
+
+func (x *HelloResponse) GetAddressFixed() bool {
+	if x != nil {
+		return x.AddressFixed
+	}
+	return false
 }
 
 // BootstrapPlan is everything that a cluster's first members must agree on.
@@ -927,6 +984,8 @@ type Envelope struct {
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
 	// The request may be answered together with the heartbeats that came with it.
 	Unhurried bool `protobuf:"varint,8,opt,name=unhurried,proto3" json:"unhurried,omitempty"`
+	// What kind of failure error describes, where the sender acts on the kind.
+	ErrorCode RefusalCode `protobuf:"varint,9,opt,name=error_code,json=errorCode,proto3,enum=ostraka.v1.RefusalCode" json:"error_code,omitempty"`
 	// Types that are valid to be assigned to Body:
 	//
 	//	*Envelope_Append
@@ -1030,6 +1089,13 @@ func (x *Envelope) GetUnhurried() bool {
 		return x.Unhurried
 	}
 	return false
+}
+
+func (x *Envelope) GetErrorCode() RefusalCode {
+	if x != nil {
+		return x.ErrorCode
+	}
+	return RefusalCode_REFUSAL_CODE_UNSPECIFIED
 }
 
 func (x *Envelope) GetBody() isEnvelope_Body {
@@ -2191,12 +2257,13 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12 \n" +
 	"\vincarnation\x18\x05 \x01(\x04R\vincarnation\x12$\n" +
-	"\x0etarget_node_id\x18\x06 \x01(\tR\ftargetNodeId\"\xc1\x01\n" +
+	"\x0etarget_node_id\x18\x06 \x01(\tR\ftargetNodeId\"\xe6\x01\n" +
 	"\rHelloResponse\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.ostraka.v1.HandshakeR\x04self\x12-\n" +
 	"\x04plan\x18\x02 \x01(\v2\x19.ostraka.v1.BootstrapPlanR\x04plan\x12)\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x13.ostraka.v1.MapNodeR\x05nodes\x12+\n" +
-	"\x05phase\x18\x04 \x01(\x0e2\x15.ostraka.v1.NodePhaseR\x05phase\"\xb4\x02\n" +
+	"\x05phase\x18\x04 \x01(\x0e2\x15.ostraka.v1.NodePhaseR\x05phase\x12#\n" +
+	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\"\xb4\x02\n" +
 	"\rBootstrapPlan\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -2254,7 +2321,7 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	" \x01(\rR\tpromiseMs\":\n" +
 	"\x10HeartbeatRefusal\x12\x10\n" +
 	"\x03row\x18\x01 \x01(\rR\x03row\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"\xc8\a\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"\x80\b\n" +
 	"\bEnvelope\x12\x12\n" +
 	"\x04call\x18\x01 \x01(\x04R\x04call\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12!\n" +
@@ -2264,7 +2331,9 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\bsequence\x18\x05 \x01(\x04R\bsequence\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x1c\n" +
-	"\tunhurried\x18\b \x01(\bR\tunhurried\x123\n" +
+	"\tunhurried\x18\b \x01(\bR\tunhurried\x126\n" +
+	"\n" +
+	"error_code\x18\t \x01(\x0e2\x17.ostraka.v1.RefusalCodeR\terrorCode\x123\n" +
 	"\x06append\x18\n" +
 	" \x01(\v2\x19.ostraka.v1.AppendEntriesH\x00R\x06append\x12C\n" +
 	"\fappend_reply\x18\v \x01(\v2\x1e.ostraka.v1.AppendEntriesReplyH\x00R\vappendReply\x12-\n" +
@@ -2363,7 +2432,10 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\x16NODE_PHASE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_PHASE_BLANK\x10\x01\x12\x17\n" +
 	"\x13NODE_PHASE_ADOPTING\x10\x02\x12\x15\n" +
-	"\x11NODE_PHASE_MEMBER\x10\x032\xfe\x02\n" +
+	"\x11NODE_PHASE_MEMBER\x10\x03*H\n" +
+	"\vRefusalCode\x12\x1c\n" +
+	"\x18REFUSAL_CODE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17REFUSAL_CODE_NO_REPLICA\x10\x012\xfe\x02\n" +
 	"\x04Raft\x129\n" +
 	"\x05Hello\x12\x15.ostraka.v1.Handshake\x1a\x19.ostraka.v1.HelloResponse\x12<\n" +
 	"\x05Adopt\x12\x18.ostraka.v1.AdoptRequest\x1a\x19.ostraka.v1.AdoptResponse\x12?\n" +
@@ -2384,98 +2456,100 @@ func file_ostraka_v1_raft_proto_rawDescGZIP() []byte {
 	return file_ostraka_v1_raft_proto_rawDescData
 }
 
-var file_ostraka_v1_raft_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_ostraka_v1_raft_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_ostraka_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_ostraka_v1_raft_proto_goTypes = []any{
 	(NodePhase)(0),               // 0: ostraka.v1.NodePhase
-	(*Handshake)(nil),            // 1: ostraka.v1.Handshake
-	(*HelloResponse)(nil),        // 2: ostraka.v1.HelloResponse
-	(*BootstrapPlan)(nil),        // 3: ostraka.v1.BootstrapPlan
-	(*AdoptRequest)(nil),         // 4: ostraka.v1.AdoptRequest
-	(*AdoptResponse)(nil),        // 5: ostraka.v1.AdoptResponse
-	(*AnnounceResponse)(nil),     // 6: ostraka.v1.AnnounceResponse
-	(*Frame)(nil),                // 7: ostraka.v1.Frame
-	(*NodeMemory)(nil),           // 8: ostraka.v1.NodeMemory
-	(*Heartbeats)(nil),           // 9: ostraka.v1.Heartbeats
-	(*HeartbeatReplies)(nil),     // 10: ostraka.v1.HeartbeatReplies
-	(*HeartbeatRefusal)(nil),     // 11: ostraka.v1.HeartbeatRefusal
-	(*Envelope)(nil),             // 12: ostraka.v1.Envelope
-	(*RaftHeader)(nil),           // 13: ostraka.v1.RaftHeader
-	(*LogEntry)(nil),             // 14: ostraka.v1.LogEntry
-	(*AppendEntries)(nil),        // 15: ostraka.v1.AppendEntries
-	(*AppendEntriesReply)(nil),   // 16: ostraka.v1.AppendEntriesReply
-	(*RequestVote)(nil),          // 17: ostraka.v1.RequestVote
-	(*RequestVoteReply)(nil),     // 18: ostraka.v1.RequestVoteReply
-	(*TimeoutNow)(nil),           // 19: ostraka.v1.TimeoutNow
-	(*TimeoutNowReply)(nil),      // 20: ostraka.v1.TimeoutNowReply
-	(*InstallSnapshot)(nil),      // 21: ostraka.v1.InstallSnapshot
-	(*InstallSnapshotReply)(nil), // 22: ostraka.v1.InstallSnapshotReply
-	(*SnapshotChunk)(nil),        // 23: ostraka.v1.SnapshotChunk
-	(*ReadConfirm)(nil),          // 24: ostraka.v1.ReadConfirm
-	(*ReadConfirmGroup)(nil),     // 25: ostraka.v1.ReadConfirmGroup
-	(*ReadConfirmReply)(nil),     // 26: ostraka.v1.ReadConfirmReply
-	(*MapNode)(nil),              // 27: ostraka.v1.MapNode
-	(*Map)(nil),                  // 28: ostraka.v1.Map
-	(*MapReplica)(nil),           // 29: ostraka.v1.MapReplica
-	(*BootstrapRequest)(nil),     // 30: ostraka.v1.BootstrapRequest
+	(RefusalCode)(0),             // 1: ostraka.v1.RefusalCode
+	(*Handshake)(nil),            // 2: ostraka.v1.Handshake
+	(*HelloResponse)(nil),        // 3: ostraka.v1.HelloResponse
+	(*BootstrapPlan)(nil),        // 4: ostraka.v1.BootstrapPlan
+	(*AdoptRequest)(nil),         // 5: ostraka.v1.AdoptRequest
+	(*AdoptResponse)(nil),        // 6: ostraka.v1.AdoptResponse
+	(*AnnounceResponse)(nil),     // 7: ostraka.v1.AnnounceResponse
+	(*Frame)(nil),                // 8: ostraka.v1.Frame
+	(*NodeMemory)(nil),           // 9: ostraka.v1.NodeMemory
+	(*Heartbeats)(nil),           // 10: ostraka.v1.Heartbeats
+	(*HeartbeatReplies)(nil),     // 11: ostraka.v1.HeartbeatReplies
+	(*HeartbeatRefusal)(nil),     // 12: ostraka.v1.HeartbeatRefusal
+	(*Envelope)(nil),             // 13: ostraka.v1.Envelope
+	(*RaftHeader)(nil),           // 14: ostraka.v1.RaftHeader
+	(*LogEntry)(nil),             // 15: ostraka.v1.LogEntry
+	(*AppendEntries)(nil),        // 16: ostraka.v1.AppendEntries
+	(*AppendEntriesReply)(nil),   // 17: ostraka.v1.AppendEntriesReply
+	(*RequestVote)(nil),          // 18: ostraka.v1.RequestVote
+	(*RequestVoteReply)(nil),     // 19: ostraka.v1.RequestVoteReply
+	(*TimeoutNow)(nil),           // 20: ostraka.v1.TimeoutNow
+	(*TimeoutNowReply)(nil),      // 21: ostraka.v1.TimeoutNowReply
+	(*InstallSnapshot)(nil),      // 22: ostraka.v1.InstallSnapshot
+	(*InstallSnapshotReply)(nil), // 23: ostraka.v1.InstallSnapshotReply
+	(*SnapshotChunk)(nil),        // 24: ostraka.v1.SnapshotChunk
+	(*ReadConfirm)(nil),          // 25: ostraka.v1.ReadConfirm
+	(*ReadConfirmGroup)(nil),     // 26: ostraka.v1.ReadConfirmGroup
+	(*ReadConfirmReply)(nil),     // 27: ostraka.v1.ReadConfirmReply
+	(*MapNode)(nil),              // 28: ostraka.v1.MapNode
+	(*Map)(nil),                  // 29: ostraka.v1.Map
+	(*MapReplica)(nil),           // 30: ostraka.v1.MapReplica
+	(*BootstrapRequest)(nil),     // 31: ostraka.v1.BootstrapRequest
 }
 var file_ostraka_v1_raft_proto_depIdxs = []int32{
-	1,  // 0: ostraka.v1.HelloResponse.self:type_name -> ostraka.v1.Handshake
-	3,  // 1: ostraka.v1.HelloResponse.plan:type_name -> ostraka.v1.BootstrapPlan
-	27, // 2: ostraka.v1.HelloResponse.nodes:type_name -> ostraka.v1.MapNode
+	2,  // 0: ostraka.v1.HelloResponse.self:type_name -> ostraka.v1.Handshake
+	4,  // 1: ostraka.v1.HelloResponse.plan:type_name -> ostraka.v1.BootstrapPlan
+	28, // 2: ostraka.v1.HelloResponse.nodes:type_name -> ostraka.v1.MapNode
 	0,  // 3: ostraka.v1.HelloResponse.phase:type_name -> ostraka.v1.NodePhase
-	28, // 4: ostraka.v1.BootstrapPlan.map:type_name -> ostraka.v1.Map
-	29, // 5: ostraka.v1.BootstrapPlan.meta:type_name -> ostraka.v1.MapReplica
-	30, // 6: ostraka.v1.BootstrapPlan.request:type_name -> ostraka.v1.BootstrapRequest
-	1,  // 7: ostraka.v1.AdoptRequest.from:type_name -> ostraka.v1.Handshake
-	3,  // 8: ostraka.v1.AdoptRequest.plan:type_name -> ostraka.v1.BootstrapPlan
-	1,  // 9: ostraka.v1.Frame.handshake:type_name -> ostraka.v1.Handshake
-	12, // 10: ostraka.v1.Frame.envelopes:type_name -> ostraka.v1.Envelope
-	9,  // 11: ostraka.v1.Frame.heartbeats:type_name -> ostraka.v1.Heartbeats
-	10, // 12: ostraka.v1.Frame.heartbeat_replies:type_name -> ostraka.v1.HeartbeatReplies
-	8,  // 13: ostraka.v1.Frame.memory:type_name -> ostraka.v1.NodeMemory
-	11, // 14: ostraka.v1.HeartbeatReplies.refused:type_name -> ostraka.v1.HeartbeatRefusal
-	15, // 15: ostraka.v1.Envelope.append:type_name -> ostraka.v1.AppendEntries
-	16, // 16: ostraka.v1.Envelope.append_reply:type_name -> ostraka.v1.AppendEntriesReply
-	17, // 17: ostraka.v1.Envelope.vote:type_name -> ostraka.v1.RequestVote
-	18, // 18: ostraka.v1.Envelope.vote_reply:type_name -> ostraka.v1.RequestVoteReply
-	17, // 19: ostraka.v1.Envelope.pre_vote:type_name -> ostraka.v1.RequestVote
-	18, // 20: ostraka.v1.Envelope.pre_vote_reply:type_name -> ostraka.v1.RequestVoteReply
-	19, // 21: ostraka.v1.Envelope.timeout_now:type_name -> ostraka.v1.TimeoutNow
-	20, // 22: ostraka.v1.Envelope.timeout_now_reply:type_name -> ostraka.v1.TimeoutNowReply
-	21, // 23: ostraka.v1.Envelope.install:type_name -> ostraka.v1.InstallSnapshot
-	22, // 24: ostraka.v1.Envelope.install_reply:type_name -> ostraka.v1.InstallSnapshotReply
-	24, // 25: ostraka.v1.Envelope.confirm:type_name -> ostraka.v1.ReadConfirm
-	26, // 26: ostraka.v1.Envelope.confirm_reply:type_name -> ostraka.v1.ReadConfirmReply
-	13, // 27: ostraka.v1.AppendEntries.header:type_name -> ostraka.v1.RaftHeader
-	14, // 28: ostraka.v1.AppendEntries.entries:type_name -> ostraka.v1.LogEntry
-	13, // 29: ostraka.v1.AppendEntriesReply.header:type_name -> ostraka.v1.RaftHeader
-	13, // 30: ostraka.v1.RequestVote.header:type_name -> ostraka.v1.RaftHeader
-	13, // 31: ostraka.v1.RequestVoteReply.header:type_name -> ostraka.v1.RaftHeader
-	13, // 32: ostraka.v1.TimeoutNow.header:type_name -> ostraka.v1.RaftHeader
-	13, // 33: ostraka.v1.TimeoutNowReply.header:type_name -> ostraka.v1.RaftHeader
-	13, // 34: ostraka.v1.InstallSnapshot.header:type_name -> ostraka.v1.RaftHeader
-	13, // 35: ostraka.v1.InstallSnapshotReply.header:type_name -> ostraka.v1.RaftHeader
-	1,  // 36: ostraka.v1.SnapshotChunk.handshake:type_name -> ostraka.v1.Handshake
-	12, // 37: ostraka.v1.SnapshotChunk.request:type_name -> ostraka.v1.Envelope
-	25, // 38: ostraka.v1.ReadConfirm.groups:type_name -> ostraka.v1.ReadConfirmGroup
-	1,  // 39: ostraka.v1.Raft.Hello:input_type -> ostraka.v1.Handshake
-	4,  // 40: ostraka.v1.Raft.Adopt:input_type -> ostraka.v1.AdoptRequest
-	1,  // 41: ostraka.v1.Raft.Announce:input_type -> ostraka.v1.Handshake
-	7,  // 42: ostraka.v1.Raft.Exchange:input_type -> ostraka.v1.Frame
-	23, // 43: ostraka.v1.Raft.InstallSnapshot:input_type -> ostraka.v1.SnapshotChunk
-	23, // 44: ostraka.v1.Raft.AppendLarge:input_type -> ostraka.v1.SnapshotChunk
-	2,  // 45: ostraka.v1.Raft.Hello:output_type -> ostraka.v1.HelloResponse
-	5,  // 46: ostraka.v1.Raft.Adopt:output_type -> ostraka.v1.AdoptResponse
-	6,  // 47: ostraka.v1.Raft.Announce:output_type -> ostraka.v1.AnnounceResponse
-	7,  // 48: ostraka.v1.Raft.Exchange:output_type -> ostraka.v1.Frame
-	12, // 49: ostraka.v1.Raft.InstallSnapshot:output_type -> ostraka.v1.Envelope
-	12, // 50: ostraka.v1.Raft.AppendLarge:output_type -> ostraka.v1.Envelope
-	45, // [45:51] is the sub-list for method output_type
-	39, // [39:45] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	29, // 4: ostraka.v1.BootstrapPlan.map:type_name -> ostraka.v1.Map
+	30, // 5: ostraka.v1.BootstrapPlan.meta:type_name -> ostraka.v1.MapReplica
+	31, // 6: ostraka.v1.BootstrapPlan.request:type_name -> ostraka.v1.BootstrapRequest
+	2,  // 7: ostraka.v1.AdoptRequest.from:type_name -> ostraka.v1.Handshake
+	4,  // 8: ostraka.v1.AdoptRequest.plan:type_name -> ostraka.v1.BootstrapPlan
+	2,  // 9: ostraka.v1.Frame.handshake:type_name -> ostraka.v1.Handshake
+	13, // 10: ostraka.v1.Frame.envelopes:type_name -> ostraka.v1.Envelope
+	10, // 11: ostraka.v1.Frame.heartbeats:type_name -> ostraka.v1.Heartbeats
+	11, // 12: ostraka.v1.Frame.heartbeat_replies:type_name -> ostraka.v1.HeartbeatReplies
+	9,  // 13: ostraka.v1.Frame.memory:type_name -> ostraka.v1.NodeMemory
+	12, // 14: ostraka.v1.HeartbeatReplies.refused:type_name -> ostraka.v1.HeartbeatRefusal
+	1,  // 15: ostraka.v1.Envelope.error_code:type_name -> ostraka.v1.RefusalCode
+	16, // 16: ostraka.v1.Envelope.append:type_name -> ostraka.v1.AppendEntries
+	17, // 17: ostraka.v1.Envelope.append_reply:type_name -> ostraka.v1.AppendEntriesReply
+	18, // 18: ostraka.v1.Envelope.vote:type_name -> ostraka.v1.RequestVote
+	19, // 19: ostraka.v1.Envelope.vote_reply:type_name -> ostraka.v1.RequestVoteReply
+	18, // 20: ostraka.v1.Envelope.pre_vote:type_name -> ostraka.v1.RequestVote
+	19, // 21: ostraka.v1.Envelope.pre_vote_reply:type_name -> ostraka.v1.RequestVoteReply
+	20, // 22: ostraka.v1.Envelope.timeout_now:type_name -> ostraka.v1.TimeoutNow
+	21, // 23: ostraka.v1.Envelope.timeout_now_reply:type_name -> ostraka.v1.TimeoutNowReply
+	22, // 24: ostraka.v1.Envelope.install:type_name -> ostraka.v1.InstallSnapshot
+	23, // 25: ostraka.v1.Envelope.install_reply:type_name -> ostraka.v1.InstallSnapshotReply
+	25, // 26: ostraka.v1.Envelope.confirm:type_name -> ostraka.v1.ReadConfirm
+	27, // 27: ostraka.v1.Envelope.confirm_reply:type_name -> ostraka.v1.ReadConfirmReply
+	14, // 28: ostraka.v1.AppendEntries.header:type_name -> ostraka.v1.RaftHeader
+	15, // 29: ostraka.v1.AppendEntries.entries:type_name -> ostraka.v1.LogEntry
+	14, // 30: ostraka.v1.AppendEntriesReply.header:type_name -> ostraka.v1.RaftHeader
+	14, // 31: ostraka.v1.RequestVote.header:type_name -> ostraka.v1.RaftHeader
+	14, // 32: ostraka.v1.RequestVoteReply.header:type_name -> ostraka.v1.RaftHeader
+	14, // 33: ostraka.v1.TimeoutNow.header:type_name -> ostraka.v1.RaftHeader
+	14, // 34: ostraka.v1.TimeoutNowReply.header:type_name -> ostraka.v1.RaftHeader
+	14, // 35: ostraka.v1.InstallSnapshot.header:type_name -> ostraka.v1.RaftHeader
+	14, // 36: ostraka.v1.InstallSnapshotReply.header:type_name -> ostraka.v1.RaftHeader
+	2,  // 37: ostraka.v1.SnapshotChunk.handshake:type_name -> ostraka.v1.Handshake
+	13, // 38: ostraka.v1.SnapshotChunk.request:type_name -> ostraka.v1.Envelope
+	26, // 39: ostraka.v1.ReadConfirm.groups:type_name -> ostraka.v1.ReadConfirmGroup
+	2,  // 40: ostraka.v1.Raft.Hello:input_type -> ostraka.v1.Handshake
+	5,  // 41: ostraka.v1.Raft.Adopt:input_type -> ostraka.v1.AdoptRequest
+	2,  // 42: ostraka.v1.Raft.Announce:input_type -> ostraka.v1.Handshake
+	8,  // 43: ostraka.v1.Raft.Exchange:input_type -> ostraka.v1.Frame
+	24, // 44: ostraka.v1.Raft.InstallSnapshot:input_type -> ostraka.v1.SnapshotChunk
+	24, // 45: ostraka.v1.Raft.AppendLarge:input_type -> ostraka.v1.SnapshotChunk
+	3,  // 46: ostraka.v1.Raft.Hello:output_type -> ostraka.v1.HelloResponse
+	6,  // 47: ostraka.v1.Raft.Adopt:output_type -> ostraka.v1.AdoptResponse
+	7,  // 48: ostraka.v1.Raft.Announce:output_type -> ostraka.v1.AnnounceResponse
+	8,  // 49: ostraka.v1.Raft.Exchange:output_type -> ostraka.v1.Frame
+	13, // 50: ostraka.v1.Raft.InstallSnapshot:output_type -> ostraka.v1.Envelope
+	13, // 51: ostraka.v1.Raft.AppendLarge:output_type -> ostraka.v1.Envelope
+	46, // [46:52] is the sub-list for method output_type
+	40, // [40:46] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_raft_proto_init() }
@@ -2503,7 +2577,7 @@ func file_ostraka_v1_raft_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_raft_proto_rawDesc), len(file_ostraka_v1_raft_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,

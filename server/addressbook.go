@@ -29,6 +29,8 @@ type addressBook struct {
 	// while a log is replayed the map goes through its earlier states.
 	members map[shard.NodeID]bool
 	entries map[shard.NodeID]bookEntry
+	// claimed is the latest start of this node that others know of.
+	claimed bookEntry
 }
 
 // newAddressBook begins with what the node last knew.
@@ -50,13 +52,18 @@ func (b *addressBook) setSelf(address string, incarnation uint64) {
 	}
 }
 
-// learn notes what somebody says about where a node listens since the given start of its. Who is no member, or is
-// this node, and what can't be true, is passed over.
+// learn notes what somebody says about where a node listens since the given start. Non-members and implausible claims
+// are ignored, and claims about this node only count for rival.
 func (b *addressBook) learn(node shard.NodeID, address string, incarnation uint64) {
-	if node == b.self || checkReachable("address", address) != nil {
+	if checkReachable("address", address) != nil {
 		return
 	}
 	b.mu.Lock()
+	if node == b.self {
+		b.claimLocked(bookEntry{address, incarnation})
+		b.mu.Unlock()
+		return
+	}
 	known, ok := b.entries[node]
 	news := b.members[node] && (!ok || incarnation > known.Incarnation) && plausible(incarnation, known.Incarnation)
 	moved := news && b.putLocked(node, address, incarnation)
@@ -77,6 +84,9 @@ func (b *addressBook) learnMap(m *shard.Map) {
 	b.mu.Lock()
 	for _, n := range m.Nodes() {
 		b.members[n.ID] = true
+		if n.ID == b.self {
+			b.claimLocked(bookEntry{n.Address, n.Incarnation})
+		}
 		if known, ok := b.entries[n.ID]; n.ID != b.self && (!ok || n.Incarnation > known.Incarnation) {
 			moved = b.putLocked(n.ID, n.Address, n.Incarnation) || moved
 		}
@@ -85,6 +95,22 @@ func (b *addressBook) learnMap(m *shard.Map) {
 	if moved {
 		b.changed()
 	}
+}
+
+// claimLocked keeps a start of this node that this process has not made.
+func (b *addressBook) claimLocked(e bookEntry) {
+	own := b.entries[b.self]
+	if e != own && e.Incarnation >= max(own.Incarnation, b.claimed.Incarnation) && plausible(e.Incarnation, own.Incarnation) {
+		b.claimed = e
+	}
+}
+
+// rival returns a start of this node that the cluster prefers to this process, if one is known.
+func (b *addressBook) rival() (bookEntry, bool) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	own := b.entries[b.self]
+	return b.claimed, b.claimed != own && b.claimed.Incarnation >= own.Incarnation
 }
 
 // putLocked enters news, and tells whether the address is another than before.
@@ -103,10 +129,15 @@ func (b *addressBook) isMember(node shard.NodeID) bool {
 
 // address implements transport's Resolve.
 func (b *addressBook) address(node shard.NodeID) (string, bool) {
+	e, ok := b.entry(node)
+	return e.Address, ok
+}
+
+func (b *addressBook) entry(node shard.NodeID) (bookEntry, bool) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	e, ok := b.entries[node]
-	return e.Address, ok
+	return e, ok
 }
 
 func (b *addressBook) snapshot() map[shard.NodeID]bookEntry {

@@ -90,7 +90,25 @@ func (n *Node) Bootstrap(ctx context.Context, req *ostrakapb.BootstrapRequest) (
 		return nil, err
 	}
 	return &ostrakapb.BootstrapResponse{ClusterId: plan.GetClusterId(), Shards: req.GetShards(), Replicas: req.GetReplicas(),
-		Already: already}, nil
+		Already: already, Warnings: addressWarnings(req, found)}, nil
+}
+
+// addressWarnings names the nodes whose own address is not the one in the request, and says which is used.
+func addressWarnings(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloResponse) []string {
+	var warnings []string
+	for i, spec := range req.GetNodes() {
+		named, own := spec.GetAddress(), found[i].GetSelf().GetAddress()
+		switch {
+		case named == own:
+		case found[i].GetAddressFixed() || found[i].GetPlan() != nil:
+			warnings = append(warnings, fmt.Sprintf("node %s was named as %s but advertises %s: the cluster uses %s",
+				spec.GetId(), named, own, own))
+		default:
+			warnings = append(warnings, fmt.Sprintf("node %s listens on %s but was named as %s: the cluster uses %s",
+				spec.GetId(), own, named, named))
+		}
+	}
+	return warnings
 }
 
 // answerTimeMax is the most that leaveTimeToAnswer sets aside.
@@ -169,13 +187,23 @@ func (n *Node) greetNamed(ctx context.Context, req *ostrakapb.BootstrapRequest) 
 	var asking sync.WaitGroup
 	for i, spec := range req.GetNodes() {
 		if spec.GetId() == n.cfg.ID {
-			found[i] = n.helloAnswer()
+			asking.Go(func() { found[i] = n.helloSelf(ctx, spec) })
 			continue
 		}
 		asking.Go(func() { found[i], errs[i] = n.helloNamed(ctx, spec) })
 	}
 	asking.Wait()
 	return found, errors.Join(errs...)
+}
+
+// helloSelf is this node's own answer. It accepts another address than its own only if it finds itself there.
+func (n *Node) helloSelf(ctx context.Context, spec *ostrakapb.NodeSpec) *ostrakapb.HelloResponse {
+	answer := n.helloAnswer()
+	if !answer.AddressFixed && answer.GetSelf().GetAddress() != spec.GetAddress() {
+		_, err := n.helloNamed(ctx, spec)
+		answer.AddressFixed = err != nil
+	}
+	return answer
 }
 
 func (n *Node) helloNamed(ctx context.Context, spec *ostrakapb.NodeSpec) (*ostrakapb.HelloResponse, error) {
@@ -234,9 +262,17 @@ func (n *Node) keepPlan(plan *ostrakapb.BootstrapPlan) error {
 	if err := checkPlan(plan, n.NodeID()); err != nil {
 		return err
 	}
-	if err := n.changeIdentity(func(id *identity) error { return id.adopt(plan) }); err != nil {
+	err := n.changeIdentity(func(id *identity) error {
+		if err := id.adopt(plan); err != nil {
+			return err
+		}
+		id.join(n.configuredAddress())
+		return nil
+	})
+	if err != nil {
 		return err
 	}
+	n.book.setSelf(n.advertisedAddress(), n.Incarnation())
 	return n.meetPlanned(n.identity.Load().plan)
 }
 

@@ -136,7 +136,7 @@ func planFor(t *testing.T, n *bootstrapNode, req *ostrakapb.BootstrapRequest) *o
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, err := newPlan(full)
+	plan, err := newPlan(full, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,10 +1,12 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"regexp"
@@ -30,7 +32,8 @@ type Config struct {
 	DataDir string
 	// Listen is the host:port of the gRPC port. Port 0 takes a free one.
 	Listen string
-	// Advertise is where others reach this node. Default: Listen, which must then name a host.
+	// Advertise is where others reach this node. Default: the address given to bootstrap, until Listen
+	// changes, and then Listen, which must name a host.
 	Advertise string
 	// Peers are addresses of other nodes. They are needed only when all addresses of a cluster have changed since
 	// this node last ran.
@@ -79,7 +82,9 @@ type Config struct {
 	SegmentBytes int64
 	// stallMax replaces diskStallMax in tests whose disk is kept busy by builds.
 	stallMax time.Duration
-	Dial     func(ctx context.Context, address string) (net.Conn, error)
+	// descriptors is the open file limit; 0: the process's.
+	descriptors int
+	Dial        func(ctx context.Context, address string) (net.Conn, error)
 	// Bind listens on Listen and HTTPListen.
 	Bind func(address string) (net.Listener, error)
 }
@@ -127,6 +132,12 @@ func checkAddress(field, address string) error {
 	return nil
 }
 
+// isWildcard reports whether a host stands for all of the machine's addresses.
+func isWildcard(host string) bool {
+	host, _, _ = strings.Cut(host, "%") // an IPv6 zone
+	return host == "" || net.ParseIP(host).IsUnspecified()
+}
+
 // checkReachable wants an address that others can dial: unlike one to listen on it names a host, and a port other than 0.
 func checkReachable(field, address string) error {
 	if err := checkAddress(field, address); err != nil {
@@ -154,7 +165,7 @@ func (c Config) withDefaults() (Config, error) {
 		if err := checkReachable("advertise", c.Advertise); err != nil {
 			return c, err
 		}
-	} else if host, _, _ := net.SplitHostPort(c.Listen); host == "" || net.ParseIP(host).IsUnspecified() {
+	} else if host, _, _ := net.SplitHostPort(c.Listen); isWildcard(host) {
 		return c, fmt.Errorf("%w: listen %q names no host that others could reach: give --advertise host:port", ErrConfig, c.Listen)
 	}
 	for _, p := range c.Peers {
@@ -176,11 +187,11 @@ func (c Config) withDefaults() (Config, error) {
 	if c.MaxMemory != 0 && c.MaxMemory < maxMemoryLeast {
 		return c, fmt.Errorf("%w: max-memory is %d bytes: want 0, which is no limit, or at least %d", ErrConfig, c.MaxMemory, maxMemoryLeast)
 	}
-	if c.Verify.Share < 0 || c.Verify.Share > 100 {
-		return c, fmt.Errorf("%w: verify-share is %d: want 1 to 100 percent of a core, or 0 for the default", ErrConfig, c.Verify.Share)
+	if err := c.checkNumbers(); err != nil {
+		return c, err
 	}
-	if c.Reaping.Share < 0 || c.Reaping.Share > 100 {
-		return c, fmt.Errorf("%w: expiry-share is %d: want 1 to 100 percent of a core, or 0 for the default", ErrConfig, c.Reaping.Share)
+	if err := c.checkDescriptors(); err != nil {
+		return c, err
 	}
 	limits, err := c.Limits.withDefaults()
 	if err != nil {
@@ -224,6 +235,53 @@ func (c Config) withDefaults() (Config, error) {
 		c.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
 	}
 	return c, nil
+}
+
+// checkNumbers refuses now what would otherwise fail only when the node joins a cluster, or never.
+func (c *Config) checkNumbers() error {
+	return cmp.Or(
+		notNegative("drain-timeout", c.DrainTimeout),
+		inRange("verify-share", c.Verify.Share, 1, 100),
+		inRange("expiry-share", c.Reaping.Share, 1, 100),
+		inRange("Timing.LeaderLease", c.Timing.LeaderLease, 5*time.Millisecond, cmp.Or(max(c.Timing.Election, 0), time.Second)),
+		inRange("Timing.Commit", c.Timing.Commit, time.Millisecond, time.Hour),
+		inRange("SegmentBytes", c.SegmentBytes, 4<<10, 2<<30),
+		inRange("snapshot-log-bytes", c.Snapshots.LogBytes, 1, math.MaxInt64),
+		inRange("snapshot-trailing-entries", c.Snapshots.TrailingEntries, 1, math.MaxInt64),
+		inRange("Snapshots.BytesPerSecond", c.Snapshots.BytesPerSecond, 256<<10, math.MaxInt),
+		notNegative("Snapshots.Parallel", c.Snapshots.Parallel),
+		notNegative("Snapshots.CheckEvery", c.Snapshots.CheckEvery),
+		notNegative("Proposer.QueueOpsMax", c.Proposer.QueueOpsMax),
+		notNegative("Proposer.QueueBytesMax", c.Proposer.QueueBytesMax),
+		notNegative("Proposer.EntryBytesMax", c.Proposer.EntryBytesMax),
+		notNegative("Proposer.EntryOpsMax", c.Proposer.EntryOpsMax),
+		notNegative("Proposer.InFlightMax", c.Proposer.InFlightMax),
+		notNegative("Proposer.EnqueueTimeout", c.Proposer.EnqueueTimeout),
+		inRange("Verify.ShareAsked", c.Verify.ShareAsked, 1, 100),
+		notNegative("Verify.PassEvery", c.Verify.PassEvery),
+		notNegative("Verify.KeysMax", c.Verify.KeysMax),
+		notNegative("Verify.BytesMax", c.Verify.BytesMax),
+		notNegative("Verify.SlotsMax", c.Verify.SlotsMax),
+		notNegative("Reaping.Every", c.Reaping.Every),
+		notNegative("Reaping.KeysMax", c.Reaping.KeysMax),
+	)
+}
+
+type number interface{ ~int | ~int64 | ~uint64 }
+
+// inRange accepts [least, most], and 0 for the default.
+func inRange[N number](name string, got, least, most N) error {
+	if got != 0 && (got < least || got > most) {
+		return fmt.Errorf("%w: %s is %v: want %v to %v, or 0 for the default", ErrConfig, name, got, least, most)
+	}
+	return nil
+}
+
+func notNegative[N number](name string, got N) error {
+	if got < 0 {
+		return fmt.Errorf("%w: %s is %v: want a positive value, or 0 for the default", ErrConfig, name, got)
+	}
+	return nil
 }
 
 // With less than electionLeast nobody is ever elected, with more than electionMost not while anybody waits for it.

@@ -363,7 +363,7 @@ func serve(t testing.TB, node *fakeNode) *fakeServer {
 	f.health.register(f.grpc)
 	listener := bufconn.Listen(1 << 20)
 	served := make(chan error, 1)
-	go func() { served <- f.grpc.Serve(limitConnections(listener, node.limits.ConnectionsMax, f.metrics)) }()
+	go func() { served <- f.grpc.Serve(withAnswerRoom(listener)) }()
 	f.conn = dial(t, listener)
 	f.kv, f.admin = ostrakapb.NewKVClient(f.conn), ostrakapb.NewAdminClient(f.conn)
 	t.Cleanup(func() {

@@ -17,6 +17,8 @@ import (
 type healthService struct {
 	*health.Server
 	serving atomic.Bool
+	// problem is what /readyz says beside the status; empty: nothing.
+	problem atomic.Pointer[string]
 	// over ends with shutdown.
 	over context.Context
 	end  context.CancelFunc
@@ -37,7 +39,11 @@ func (h *healthService) register(s grpc.ServiceRegistrar) {
 }
 
 // setServing says whether the node takes calls on keys: once it is bootstrapped and ready, until it drains.
-func (h *healthService) setServing(serving bool) {
+func (h *healthService) setServing(serving bool) { h.report(serving, "") }
+
+// report is setServing with a description of what is wrong, which a node that serves may have too.
+func (h *healthService) report(serving bool, problem string) {
+	h.problem.Store(&problem)
 	h.serving.Store(serving)
 	state := grpc_health_v1.HealthCheckResponse_NOT_SERVING
 	if serving {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/pprof"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -31,7 +32,7 @@ func newHTTPServer(handler http.Handler) *http.Server {
 //
 //	/metrics       Prometheus
 //	/livez         200 while the process answers at all: restart it otherwise
-//	/readyz        200 while the node takes calls on keys and its replicas are well: send it traffic, and restart the next node
+//	/readyz        200 while the node reaches a majority and its replicas are healthy: send it traffic
 //	/debug/pprof/  profiles, only where asked for: they slow the node down and show its insides
 func newHTTPHandler(node nodeView, health *healthService, m *metrics, profiles bool) http.Handler {
 	mux := http.NewServeMux()
@@ -41,11 +42,14 @@ func newHTTPHandler(node nodeView, health *healthService, m *metrics, profiles b
 		answerProbe(w, http.StatusOK, "alive")
 	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if health.serving.Load() {
-			answerProbe(w, http.StatusOK, "ready")
-			return
+		switch serving, problem := health.serving.Load(), *health.problem.Load(); {
+		case serving:
+			answerProbe(w, http.StatusOK, strings.TrimSpace("ready\n"+problem))
+		case problem != "" && !node.Draining() && !node.Superseded():
+			answerProbe(w, http.StatusServiceUnavailable, problem)
+		default:
+			answerProbe(w, http.StatusServiceUnavailable, whyNotReady(node))
 		}
-		answerProbe(w, http.StatusServiceUnavailable, whyNotReady(node))
 	})
 	if profiles {
 		mux.HandleFunc("/debug/pprof/", pprof.Index) // and every named profile below it
@@ -67,6 +71,9 @@ func answerProbe(w http.ResponseWriter, code int, text string) {
 func whyNotReady(node nodeView) string {
 	if node.Draining() {
 		return "this node is shutting down"
+	}
+	if node.Superseded() {
+		return "this node was replaced, and its data directory is out of date"
 	}
 	if len(node.LostReplicas()) > 0 {
 		return "a replica on this node is damaged, and is to be replaced: `ostraka cluster status` shows which"

@@ -132,7 +132,6 @@ func TestMetricsPage(t *testing.T) {
 		`ostraka_wal_stalled 1`,
 		`ostraka_map_epoch 5`,
 		`ostraka_bootstrapped 1`,
-		`ostraka_connections 1`,
 		`ostraka_build_info{`,
 		`go_goroutines `,
 		`process_open_fds `,

@@ -68,6 +68,8 @@ type identity struct {
 	Replicas map[shard.ID]heldReplica `json:"replicas,omitempty"`
 	// Book is where the cluster's nodes were last known to listen.
 	Book map[shard.NodeID]bookEntry `json:"addresses,omitempty"`
+	// Joined is the address under which the node joined its cluster. Builds that don't know the field ignore it.
+	Joined *joinedAddress `json:"joined,omitempty"`
 
 	// plan is Plan, decoded; nil for a blank node. Nobody changes it.
 	plan *ostrakapb.BootstrapPlan
@@ -81,6 +83,27 @@ type heldReplica struct {
 	Joining bool `json:"joining,omitempty"`
 	// Fenced is why the replica must not start again: its contents differ from its peers'. It is replaced. Empty: it is well.
 	Fenced string `json:"fenced,omitempty"`
+}
+
+// joinedAddress is the address that a node was given when it joined, and the one it was configured with then.
+type joinedAddress struct {
+	Address    string `json:"address"`
+	Configured string `json:"configured"`
+}
+
+// plannedAddress is the node's address in its plan; empty while it is blank.
+func (id *identity) plannedAddress() string {
+	for _, node := range id.plan.GetMap().GetNodes() {
+		if node.GetId() == string(id.Node) {
+			return node.GetAddress()
+		}
+	}
+	return ""
+}
+
+// join records the plan's address as the node's, for as long as it is configured as it is now.
+func (id *identity) join(configured string) {
+	id.Joined = &joinedAddress{Address: id.plannedAddress(), Configured: configured}
 }
 
 // bookEntry is a node's address, and in which of its starts it listened there.

@@ -51,7 +51,7 @@ func identityNode(t *testing.T) (*Node, *blockingDisk) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.openIdentity(); err != nil {
+	if err := n.openIdentity(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return n, d

@@ -4,9 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -41,8 +40,8 @@ type Limits struct {
 	WatchesMax int
 	// WatchBytesMax: those half kilobytes and the keys that the watches name, together. Default 64 MiB.
 	WatchBytesMax int
-	// ConnectionsMax: open connections of clients and other nodes together. Default 16384. One more is closed
-	// as soon as it is accepted.
+	// ConnectionsMax: connections of clients. Default 16384, or what the open file limit leaves after a reserve for
+	// files and peers; a value that the limit can't hold is refused. Calls on further ones are refused as overload.
 	ConnectionsMax int
 	// StreamsPerConnectionMax: calls under way on one connection. Default 4096. gRPC clients hold back what is
 	// over it.
@@ -141,11 +140,16 @@ func (l Limits) validate() error {
 		{"connections_max", l.ConnectionsMax, 1},
 		{"streams_per_connection_max", l.StreamsPerConnectionMax, 1},
 		{limitCalls, l.CallsMax, 1},
-		{"request_timeout", int(l.RequestTimeout), 1},
 	} {
 		if f.got < f.min {
 			return fmt.Errorf("%s is %d, want at least %d", f.name, f.got, f.min)
 		}
+		if f.got > math.MaxInt32 && f.name != limitWatchBytes { // gRPC has 32 bits for sizes and counts
+			return fmt.Errorf("%s is %d, want at most %d", f.name, f.got, math.MaxInt32)
+		}
+	}
+	if l.RequestTimeout < 0 {
+		return fmt.Errorf("request_timeout is %s, want more than 0", l.RequestTimeout)
 	}
 	return nil
 }
@@ -192,56 +196,30 @@ func serverOptions(node nodeView, m *metrics, logger *slog.Logger) []grpc.Server
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
-		grpc.ChainUnaryInterceptor(g.unary),
-		grpc.ChainStreamInterceptor(g.stream),
+		grpc.ChainUnaryInterceptor(g.unary, claimUnary),
+		grpc.ChainStreamInterceptor(g.stream, claimStream),
 		// Stop returns once no handler runs, so that what handlers use can be closed after it.
 		grpc.WaitForHandlers(true),
 	)
 }
 
-// limitConnections bounds the connections that l has open at once. One more is accepted and closed before a
-// byte is read, so that its client sees a broken connection at once, knows that nothing was done, and can go
-// elsewhere; left in the kernel's queue it would hang until its own timeout.
-func limitConnections(l net.Listener, connectionsMax int, m *metrics) net.Listener {
-	return &limitListener{Listener: l, max: int64(connectionsMax), metrics: m}
-}
+// withAnswerRoom gives each connection of l its own budget for large answers.
+func withAnswerRoom(l net.Listener) net.Listener { return roomyListener{l} }
 
-type limitListener struct {
-	net.Listener
-	max     int64
-	open    atomic.Int64
-	metrics *metrics
-}
+type roomyListener struct{ net.Listener }
 
-func (l *limitListener) Accept() (net.Conn, error) {
-	for {
-		c, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if l.open.Add(1) <= l.max {
-			l.metrics.connections.Inc()
-			return &limitedConn{Conn: c, remote: roomyAddr{c.RemoteAddr(), semaphore.NewWeighted(answerRoomBytes)}, release: sync.OnceFunc(func() {
-				l.metrics.connections.Dec()
-				l.open.Add(-1)
-			})}, nil
-		}
-		l.open.Add(-1)
-		l.metrics.refusedConnections.Inc()
-		c.Close() // nothing was exchanged: there is nothing that its error could tell
+func (l roomyListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
 	}
+	return &roomyConn{c, roomyAddr{c.RemoteAddr(), semaphore.NewWeighted(answerRoomBytes)}}, nil
 }
 
-type limitedConn struct {
+type roomyConn struct {
 	net.Conn
-	remote  roomyAddr
-	release func()
+	remote roomyAddr
 }
 
 // RemoteAddr implements net.Conn. It is what gRPC tells handlers of the connection.
-func (c *limitedConn) RemoteAddr() net.Addr { return c.remote }
-
-func (c *limitedConn) Close() error {
-	c.release()
-	return c.Conn.Close()
-}
+func (c *roomyConn) RemoteAddr() net.Addr { return c.remote }

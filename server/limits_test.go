@@ -2,17 +2,10 @@ package server
 
 import (
 	"errors"
-	"io"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -71,94 +64,5 @@ func TestLargestMessagesPass(t *testing.T) {
 	}
 	if entry := entryValuesMax + l.KeyBytesMax + messageOverhead; entry > transport.MessageBytesMax {
 		t.Errorf("entries of %d bytes, nodes exchange %d", entry, transport.MessageBytesMax)
-	}
-}
-
-func TestConnectionsOverTheLimit(t *testing.T) {
-	m := newMetrics(newFakeNode(t))
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := limitConnections(inner, 2, m)
-	accepted := make(chan net.Conn)
-	go func() {
-		defer close(accepted)
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			accepted <- c
-		}
-	}()
-	connect := func() net.Conn {
-		t.Helper()
-		c, err := net.Dial("tcp", inner.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	connect()
-	first := <-accepted
-	connect()
-	second := <-accepted
-	if _, err := connect().Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) {
-		t.Errorf("one connection too many: %v", err)
-	}
-	if n := sample(t, m, "ostraka_connections_refused_total"); n != 1 {
-		t.Errorf("%v refused", n)
-	}
-	first.Close()
-	first.Close() // gRPC may; it must not free two places
-	connect()
-	third := <-accepted
-	if _, err := connect().Read(make([]byte, 1)); err == nil {
-		t.Error("closing twice made two places")
-	}
-	if n := sample(t, m, "ostraka_connections"); n != 2 {
-		t.Errorf("%v open", n)
-	}
-	second.Close()
-	third.Close()
-	if n := sample(t, m, "ostraka_connections"); n != 0 {
-		t.Errorf("%v open at the end", n)
-	}
-	l.Close()
-	if _, open := <-accepted; open {
-		t.Error("accepts after Close")
-	}
-}
-
-// TestRefusedConnectionIsUnavailable: a client of gRPC sees at once that it got nowhere.
-func TestRefusedConnectionIsUnavailable(t *testing.T) {
-	node := newFakeNode(t)
-	node.limits.ConnectionsMax = 1
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := grpc.NewServer()
-	m := newMetrics(node)
-	ostrakapb.RegisterKVServer(s, newKVService(node))
-	go s.Serve(limitConnections(inner, 1, m))
-	t.Cleanup(s.Stop)
-	holder, err := net.Dial("tcp", inner.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer holder.Close()
-	if _, err := io.ReadFull(holder, make([]byte, 9)); err != nil { // the server's settings: it was accepted
-		t.Fatal(err)
-	}
-	conn, err := grpc.NewClient("passthrough:///"+inner.Addr().String(), insecureCredentials)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	if _, err := ostrakapb.NewKVClient(conn).Get(t.Context(), &ostrakapb.GetRequest{}); status.Code(err) != codes.Unavailable {
-		t.Errorf("over the limit: %v", err)
 	}
 }

@@ -187,10 +187,16 @@ func (n *Node) spared(ctx context.Context, state *raftfsm.ClusterState, group sh
 	case answer == nil:
 		return fmt.Errorf("%w: nobody leads shard %d", raftfsm.ErrNotSpared, group)
 	case answer.GetNeeded() != "" && answer.GetMember():
-		return fmt.Errorf("%w: %s", raftfsm.ErrNotSpared, answer.GetNeeded())
+		return notSparedError(answer.GetNeeded())
 	}
 	return nil
 }
+
+// notSparedError is raftfsm.ErrNotSpared in the words of a group's leader, which state the cause already.
+type notSparedError string
+
+func (e notSparedError) Error() string        { return string(e) }
+func (e notSparedError) Is(target error) bool { return target == raftfsm.ErrNotSpared }
 
 // leaderOn is what the leader of a group says of a replica; nil: nobody could be found who leads it.
 func (n *Node) leaderOn(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) *ostrakapb.MembershipResponse {

@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -94,6 +93,7 @@ func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 		return err
 	}
 	n.book.learnMap(part.planned)
+	n.reserveDescriptors(part.planned)
 	if err := n.startReplicas(part, plan); err != nil {
 		return errors.Join(err, part.close())
 	}
@@ -225,82 +225,6 @@ func (n *Node) bootstrapReplicas(part *membership, plan *ostrakapb.BootstrapPlan
 	return nil
 }
 
-// leadersWait is how long a node that starts says that it is not ready while a replica of its own knows no leader. A shard that has lost its majority
-// must not keep calls from the others for longer.
-const leadersWait = 10 * time.Second
-
-// ready reports whether each replica here leads and serves, or has had all that its leader had applied when it was asked. Who restarts nodes
-// one after the other would else end the next one too early, and the shards' writes would wait until this one has caught up. With leaderless
-// those that know no leader don't count.
-func (m *membership) ready(ctx context.Context, self shard.NodeID, leaderless bool) bool {
-	ready := true
-	for _, g := range m.host.Groups() {
-		switch g.Leader() {
-		case "":
-			ready = ready && leaderless
-		case self:
-			ready = ready && g.IsLeader()
-		default:
-			r, err := g.Open(ctx, raftfsm.Demand{Level: raftfsm.Stale}) // has the leader asked, once a second
-			if err != nil {
-				ready = false
-				continue
-			}
-			_, caughtUp := r.Age()
-			ready = ready && caughtUp
-		}
-	}
-	return ready
-}
-
-// whole reports whether this node holds all replicas that the cluster's state gives it, undamaged and with a vote. A shard that lacks one can't do
-// without another, so that who restarts nodes has to wait until it is replaced.
-func (m *membership) whole(state *raftfsm.ClusterState, self shard.NodeID) bool {
-	for _, group := range state.GroupsOn(self) {
-		want, _ := state.MemberOn(group, self)
-		st := m.host.Standing(group, want.Replica)
-		votes := group != shard.MetaGroup || len(state.Map.Nodes()) <= raftfsm.MetaVotersMax
-		if !st.Running || st.Joining || votes && !st.Voter {
-			return false
-		}
-	}
-	return true
-}
-
-// followMeta serves once the cluster's state is known here and its replicas are ready, as long as they are whole, and keeps the address book with it.
-func (n *Node) followMeta(part *membership) {
-	const (
-		beat         = time.Second // the state may also come from other nodes, and the node's own replica of the meta group may be replaced
-		startingBeat = 10 * time.Millisecond
-	)
-	began := time.Now()
-	for ready, serves := false, false; ; {
-		var changed <-chan struct{}
-		if meta := part.host.Meta(); meta != nil {
-			changed = meta.Changed() // before state, so that no change is missed
-		}
-		if state := part.state(); state != nil {
-			n.book.learnMap(state.Map)
-			ready = ready || part.ready(n.life, n.NodeID(), time.Since(began) > leadersWait)
-			serves = ready && part.whole(state, n.NodeID())
-			n.health.setServing(serves && !n.draining.Load() && !n.superseded.Load())
-		}
-		next := beat
-		if !serves && time.Since(began) <= leadersWait {
-			next = startingBeat
-		}
-		wait := time.NewTimer(next)
-		select {
-		case <-changed:
-		case <-wait.C:
-		case <-n.life.Done():
-			wait.Stop()
-			return
-		}
-		wait.Stop()
-	}
-}
-
 // discover goes on as long as the node lives: it says hello to the seeds and to every node it can't hear, and
 // tells the meta group where this node listens, until both need it no more. Whom it finds without data, the leader of the
 // meta group takes back.
@@ -312,6 +236,7 @@ func (n *Node) discover() {
 			if !n.hearsAll() {
 				n.greetAll()
 			}
+			n.reclaimIdentity()
 			n.takeBackAll(m)
 		} else if len(n.cfg.Peers) > 0 && n.identity.Load().Phase == phaseBlank {
 			n.seekCluster()
@@ -372,11 +297,7 @@ func (n *Node) greetAll() {
 
 // hello exchanges identities with whoever listens at an address, and learns from the answer.
 func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (*ostrakapb.HelloResponse, error) {
-	var answer *ostrakapb.HelloResponse
-	err := n.withConn(address, func(conn *grpc.ClientConn) (err error) {
-		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, n.handshake(target))
-		return err
-	})
+	answer, err := n.sendHello(ctx, address, n.handshake(target))
 	if err != nil {
 		return nil, err
 	}
@@ -393,10 +314,17 @@ func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (
 	return answer, nil
 }
 
+func (n *Node) sendHello(ctx context.Context, address string, from *ostrakapb.Handshake) (answer *ostrakapb.HelloResponse, err error) {
+	err = n.withConn(address, func(conn *grpc.ClientConn) (err error) {
+		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, from)
+		return err
+	})
+	return answer, err
+}
+
 // withConn lends a connection of its own to an address whose node may not be known.
 func (n *Node) withConn(address string, use func(*grpc.ClientConn) error) error {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(n.cfg.Dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := ostrakapb.Dial(address, n.cfg.Dial)
 	if err != nil {
 		return err
 	}

@@ -1,16 +1,19 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/reflection"
 
@@ -19,6 +22,7 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/connlimit"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -33,8 +37,9 @@ type Node struct {
 	book      *addressBook
 	health    *healthService
 	metrics   *metrics
-	// advertised is set once Run knows the port it got.
-	advertised atomic.Pointer[string]
+	listener  *connlimit.Listener // of the gRPC port
+	// configured is Advertise, or else Listen with the port that Run got; set once the node listens.
+	configured atomic.Pointer[string]
 	draining   atomic.Bool
 	// stopPipelines asks the clients of running streams to close them. Set by newGRPCServer.
 	stopPipelines func()
@@ -52,6 +57,9 @@ type Node struct {
 	blanks blankNodes
 	// superseded: the cluster has taken this node back since, so that what this one holds is of an earlier life.
 	superseded atomic.Bool
+	// duplicate is the address of another process that the cluster takes for this node; nil: there is none.
+	duplicate    atomic.Pointer[string]
+	duplicateLog rate.Sometimes
 	// bookChanged holds a token while the address book has news that are not saved.
 	bookChanged chan struct{}
 
@@ -84,6 +92,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: full, health: newHealthService(), bookChanged: make(chan struct{}, 1)}
+	n.duplicateLog.Interval = 10 * time.Second
 	n.metrics = newMetrics(n)
 	return n, nil
 }
@@ -101,7 +110,7 @@ func (n *Node) Run(ctx context.Context) (failed error) {
 		}
 		defer func() { failed = errors.Join(failed, lock.Unlock()) }()
 	}
-	if err := n.openIdentity(); err != nil {
+	if err := n.openIdentity(ctx); err != nil {
 		return err
 	}
 	// From here on the node's goroutines run; they outlive ctx until the node has drained.
@@ -114,7 +123,7 @@ func (n *Node) Run(ctx context.Context) (failed error) {
 }
 
 // openIdentity loads node.json and counts this start.
-func (n *Node) openIdentity() error {
+func (n *Node) openIdentity(ctx context.Context) error {
 	if err := refuseUnfinishedRecovery(n.cfg.FS, n.cfg.DataDir); err != nil {
 		return err
 	}
@@ -122,12 +131,18 @@ func (n *Node) openIdentity() error {
 	if err != nil {
 		return err
 	}
-	id.Incarnation++
-	id.PromisedMillis = max(id.PromisedMillis, n.cfg.promise().Milliseconds())
-	if err := id.save(n.cfg.FS, n.cfg.DataDir); err != nil {
+	n.identity.Store(id)
+	if err := n.refuseDuplicate(ctx); err != nil {
 		return err
 	}
-	n.identity.Store(id)
+	err = n.changeIdentity(func(id *identity) error {
+		id.Incarnation++
+		id.PromisedMillis = max(id.PromisedMillis, n.cfg.promise().Milliseconds())
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	n.book = newAddressBook(n.NodeID(), id.Book, func() {
 		select {
 		case n.bookChanged <- struct{}{}:
@@ -183,17 +198,15 @@ func (n *Node) serve(ctx context.Context) (failed error) {
 	if err != nil {
 		return explainListen("listen", err)
 	}
-	advertised := n.cfg.Advertise
-	if advertised == "" {
-		advertised = listener.Addr().String()
+	if err := n.setAddress(listener.Addr()); err != nil {
+		return errors.Join(err, listener.Close())
 	}
-	n.advertised.Store(&advertised)
-	n.book.setSelf(advertised, n.Incarnation())
 	if n.transport, err = n.newTransport(); err != nil {
 		return errors.Join(err, listener.Close())
 	}
 	defer func() { failed = errors.Join(failed, n.transport.Close()) }()
 	n.metrics.watchTransport(n.transport.Stats)
+	n.listener = n.limitGRPC(listener)
 
 	grpcServer := n.newGRPCServer()
 	// However this ends, by a panic too: Run waits for who serves, and would keep a panic to itself for ever.
@@ -204,8 +217,8 @@ func (n *Node) serve(ctx context.Context) (failed error) {
 	}
 	defer stopHTTP()
 	served := make(chan error, 1)
-	n.background.Go(func() { served <- grpcServer.Serve(limitConnections(listener, n.cfg.Limits.ConnectionsMax, n.metrics)) })
-	n.cfg.Logger.Info("listening", "address", advertised, "incarnation", n.Incarnation())
+	n.background.Go(func() { served <- grpcServer.Serve(withAnswerRoom(n.listener)) })
+	n.cfg.Logger.Info("listening", "address", n.advertisedAddress(), "incarnation", n.Incarnation())
 
 	if err := n.resume(); err != nil {
 		grpcServer.Stop()
@@ -235,6 +248,7 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 		Resolve:     n.book.address,
 		Known:       n.book.isMember,
 		Outlived:    n.outlived,
+		Vet:         n.refuseStale,
 
 		HeartbeatEvery:  n.cfg.Timing.HeartbeatEvery(),
 		HeartbeatGather: n.cfg.Timing.HeartbeatGather(),
@@ -285,6 +299,7 @@ func (n *Node) startHTTP() (func(), error) {
 		return nil, explainListen("http-listen", err)
 	}
 	s := newHTTPServer(newHTTPHandler(n, n.health, n.metrics, n.cfg.PProf))
+	listener = limitHTTP(s, listener, n.cfg.budget(nil).HTTP)
 	n.background.Go(func() {
 		if err := s.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			n.cfg.Logger.Error("HTTP listener ended", "error", err)
@@ -465,11 +480,40 @@ func (n *Node) Limits() Limits { return n.cfg.Limits }
 // Sync is when a write counts as durable here.
 func (n *Node) Sync() string { return n.cfg.Sync }
 
-func (n *Node) advertisedAddress() string {
-	if a := n.advertised.Load(); a != nil {
+// setAddress settles the address that the node is configured with. A host name stays a name.
+func (n *Node) setAddress(bound net.Addr) error {
+	configured := n.cfg.Advertise
+	if configured == "" {
+		host, _, _ := net.SplitHostPort(n.cfg.Listen)
+		_, port, _ := net.SplitHostPort(bound.String())
+		configured = net.JoinHostPort(host, port)
+	}
+	n.configured.Store(&configured)
+	// Earlier builds advertised the bound IP. If the cluster was made with that, it may not be able to resolve the name.
+	if id := n.identity.Load(); id.Joined == nil && configured != bound.String() && id.plannedAddress() == bound.String() {
+		if err := n.changeIdentity(func(id *identity) error { id.join(configured); return nil }); err != nil {
+			return err
+		}
+	}
+	n.book.setSelf(n.advertisedAddress(), n.Incarnation())
+	return nil
+}
+
+func (n *Node) configuredAddress() string {
+	if a := n.configured.Load(); a != nil {
 		return *a
 	}
-	return n.cfg.Advertise
+	return cmp.Or(n.cfg.Advertise, n.cfg.Listen)
+}
+
+// advertisedAddress is where others reach this node: Advertise if that is given, else the address under which it
+// joined its cluster, for as long as Listen stays what it was then, else Listen.
+func (n *Node) advertisedAddress() string {
+	configured := n.configuredAddress()
+	if joined := n.identity.Load().Joined; n.cfg.Advertise == "" && joined != nil && joined.Configured == configured {
+		return joined.Address
+	}
+	return configured
 }
 
 // handshake tells others who this node is.

@@ -25,14 +25,20 @@ const (
 	clusterIDBytesMax = 64
 )
 
-// newPlan draws up a cluster: its id, its map, and who votes in the meta group.
-func newPlan(req *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapPlan, error) {
+// newPlan draws up a cluster: its id, its map, and who votes in the meta group. fixed are the addresses of nodes that
+// accept no other.
+func newPlan(req *ostrakapb.BootstrapRequest, fixed map[string]string) (*ostrakapb.BootstrapPlan, error) {
 	var id [16]byte
 	rand.Read(id[:])
 	nodes := make([]shard.Node, len(req.GetNodes()))
 	meta := make([]*ostrakapb.MapReplica, len(nodes))
+	at := make(map[string]string)
 	for i, spec := range req.GetNodes() {
-		nodes[i] = shard.Node{ID: shard.NodeID(spec.GetId()), Address: spec.GetAddress(), Zone: spec.GetZone()}
+		nodes[i] = shard.Node{ID: shard.NodeID(spec.GetId()), Address: cmp.Or(fixed[spec.GetId()], spec.GetAddress()), Zone: spec.GetZone()}
+		if other, taken := at[nodes[i].Address]; taken {
+			return nil, fmt.Errorf("%w: nodes %s and %s have the same address %s", ErrBootstrapRequest, other, spec.GetId(), nodes[i].Address)
+		}
+		at[nodes[i].Address] = spec.GetId()
 		meta[i] = &ostrakapb.MapReplica{Id: uint64(i + 1), Node: spec.GetId(), Voter: i < raftfsm.MetaVotersMax}
 	}
 	m, err := shard.Initial(nodes, int(req.GetShards()), int(req.GetReplicas()), shard.ReplicaID(len(nodes)+1))
@@ -48,8 +54,12 @@ func newPlan(req *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapPlan, error) 
 // doesn't know counts as a member: that is the side on which nothing is forgotten.
 func choosePlan(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloResponse) (plan *ostrakapb.BootstrapPlan, already bool, err error) {
 	var blank, members []string
+	fixed := make(map[string]string)
 	for _, answer := range found {
 		node, held := answer.GetSelf().GetNodeId(), answer.GetPlan()
+		if answer.GetAddressFixed() {
+			fixed[node] = answer.GetSelf().GetAddress()
+		}
 		if held == nil {
 			blank = append(blank, node)
 			continue
@@ -68,7 +78,7 @@ func choosePlan(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloRespons
 	}
 	switch {
 	case plan == nil:
-		plan, err = newPlan(req)
+		plan, err = newPlan(req, fixed)
 		return plan, false, err
 	case len(members) > 0 && len(blank) > 0:
 		return nil, false, fmt.Errorf("%w: cluster %s runs on %s, but %s is blank: its data is gone, so that it can't be bootstrapped "+

@@ -22,7 +22,7 @@ func testPlan(t testing.TB) *ostrakapb.BootstrapPlan {
 	for i := range raftfsm.MetaVotersMax + 1 {
 		req.Nodes = append(req.Nodes, &ostrakapb.NodeSpec{Id: fmt.Sprintf("n%d", i+1), Address: fmt.Sprintf("host%d:7400", i+1)})
 	}
-	plan, err := newPlan(req)
+	plan, err := newPlan(req, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,6 +40,7 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 	case "":
 		s.node.meetBlank(shard.NodeID(from.GetNodeId()), from.GetAddress())
 	case s.node.ClusterID():
+		s.node.noteDuplicate(from)
 		s.node.book.learn(shard.NodeID(from.GetNodeId()), from.GetAddress(), from.GetIncarnation())
 	}
 	return s.node.helloAnswer(), nil
@@ -48,7 +49,8 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 // helloAnswer is what this node tells of itself.
 func (n *Node) helloAnswer() *ostrakapb.HelloResponse {
 	id := n.identity.Load()
-	answer := &ostrakapb.HelloResponse{Self: n.handshake(""), Plan: id.plan, Phase: id.Phase.message()}
+	answer := &ostrakapb.HelloResponse{Self: n.handshake(""), Plan: id.plan, Phase: id.Phase.message(),
+		AddressFixed: n.cfg.Advertise != ""}
 	for id, e := range n.book.snapshot() {
 		answer.Nodes = append(answer.Nodes, &ostrakapb.MapNode{Id: string(id), Address: e.Address, Incarnation: e.Incarnation})
 	}

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -44,7 +43,7 @@ func (n *Node) Replace(ctx context.Context, req *ostrakapb.ReplaceRequest) (*ost
 		old, _ := state.MemberOn(group, node)
 		fresh, err := n.replace(ctx, part, meta, group, old.Replica)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("shard %d on %s", group, node), err)
+			return nil, fmt.Errorf("shard %d on %s: %w", group, node, err)
 		}
 		answer.Replaced = append(answer.Replaced, &ostrakapb.ReplacedReplica{Shard: uint32(group), Old: uint64(old.Replica), Fresh: uint64(fresh)})
 	}

@@ -171,7 +171,9 @@ func (n *Node) takeBack(ctx context.Context, part *membership, meta *raftfsm.Met
 			n.blanks.answers(id)
 			return errStillHere
 		}
-		if patience := awayElections * n.cfg.Timing.Election; n.blanks.silentFor(id) < patience {
+		if answer.GetSelf().GetNodeId() == string(id) && answer.GetSelf().GetAddress() == address {
+			address = known // another spelling of the same place: keep the one that the cluster was given
+		} else if n.blanks.silentFor(id) < awayElections*n.cfg.Timing.Election {
 			return errMayReturn
 		}
 	}
@@ -273,6 +275,7 @@ func (n *Node) rejoin(ctx context.Context, req *ostrakapb.RejoinRequest) error {
 			return err
 		}
 		id.Phase, id.Incarnation = phaseMember, life+1
+		id.join(n.configuredAddress())
 		for group, held := range id.holdings(m) {
 			id.hold(group, heldReplica{ID: held.ID, Joining: true})
 		}

@@ -494,7 +494,7 @@ func TestTakenBackWithoutRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(disk.MkdirAll(full, "/data"), n.openIdentity()); err != nil {
+	if err := errors.Join(disk.MkdirAll(full, "/data"), n.openIdentity(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	plan, life := testPlan(t), shard.NextLife(1)

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -20,7 +21,10 @@ func (s *adminService) Usage(ctx context.Context, r *ostrakapb.UsageRequest) (*o
 	if m == nil {
 		return nil, whyNoMap(s.node)
 	}
-	request := &ostrakapb.UsageRequest{Local: true, Slots: r.GetSlots(), Keys: min(r.GetKeys(), usageKeysMax)}
+	if r.GetKeys() > usageKeysMax {
+		return nil, &fieldError{"keys", fmt.Sprintf("%d is over the limit of %d", r.GetKeys(), usageKeysMax)}
+	}
+	request := &ostrakapb.UsageRequest{Local: true, Slots: r.GetSlots(), Keys: r.GetKeys()}
 	local := func() *ostrakapb.UsageResponse { return usageOf(s.node.Host(), request) }
 	if r.GetLocal() {
 		return local(), nil

@@ -43,7 +43,7 @@ func (t *Transport) Exchange(stream grpc.BidiStreamingServer[ostrakapb.Frame, os
 	defer p.leave(accepted)
 	t.cfg.Learned(hs)
 	p.link.heardFrom()
-	err = accepted.run()
+	err = accepted.run(hs)
 	t.broke(p)
 	return err
 }

@@ -35,6 +35,9 @@ type Config struct {
 	// Outlived tells that a node has been replaced since it was in that incarnation: its streams are refused, and it is not
 	// spoken to. May be nil.
 	Outlived func(node shard.NodeID, incarnation uint64) bool
+	// Vet may refuse a peer whose handshake has passed all other checks. It is asked again at every Pulse, and ends a
+	// stream that it refuses then. It must not block. May be nil.
+	Vet func(*ostrakapb.Handshake) error
 	// Learned is told each accepted peer's handshake, so that the address book learns. Called on stream goroutines; must
 	// not block. May be nil.
 	Learned func(*ostrakapb.Handshake)
@@ -101,6 +104,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Outlived == nil {
 		c.Outlived = func(shard.NodeID, uint64) bool { return false }
+	}
+	if c.Vet == nil {
+		c.Vet = func(*ostrakapb.Handshake) error { return nil }
 	}
 	if c.Known == nil {
 		c.Known = func(shard.NodeID) bool { return true }

@@ -64,5 +64,5 @@ func (t *Transport) judge(hs *ostrakapb.Handshake, expected shard.NodeID) error 
 	case hs.TargetNodeId != "" && shard.NodeID(hs.TargetNodeId) != t.cfg.Self:
 		return fmt.Errorf("%w: this is %q, node %q wanted %q", ErrWrongNode, t.cfg.Self, from, hs.TargetNodeId)
 	}
-	return nil
+	return t.cfg.Vet(hs)
 }

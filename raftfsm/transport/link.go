@@ -192,7 +192,7 @@ func (l *link) serve() error {
 
 	d := newDialed(newPipe(l.t, l.peer, stream, heard, true))
 	l.set(d, nil)
-	err = d.pipe.run()
+	err = d.pipe.run(hs)
 	d.end(fmt.Errorf("%w: %w", ErrLinkDown, err))
 	l.t.broke(l.peer)
 	return err

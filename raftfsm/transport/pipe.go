@@ -109,7 +109,7 @@ func (p *pipe) fail(err error) {
 
 // run returns when the stream has ended, with the reason. The caller must then end the stream itself, for sender and
 // receiver may still stand in a gRPC call; Transport.Close waits for them.
-func (p *pipe) run() error {
+func (p *pipe) run(hs *ostrakapb.Handshake) error {
 	started := p.t.start(func() {
 		if err := p.outbox.run(p.done, p.send); err != nil {
 			p.fail(err)
@@ -118,12 +118,13 @@ func (p *pipe) run() error {
 	if !started {
 		p.fail(ErrClosed)
 	}
-	p.watch()
+	p.watch(hs)
 	return p.err
 }
 
-// watch waits for the end, and brings it about when the peer is silent or the Transport closes.
-func (p *pipe) watch() {
+// watch waits for the end, and brings it about when the peer is silent or no longer welcome, or the Transport
+// closes. hs is the peer's.
+func (p *pipe) watch(hs *ostrakapb.Handshake) {
 	pulse := time.NewTicker(p.t.cfg.Pulse)
 	defer pulse.Stop()
 	for {
@@ -134,6 +135,10 @@ func (p *pipe) watch() {
 			p.fail(ErrClosed)
 			return
 		case <-pulse.C:
+		}
+		if err := p.t.cfg.Vet(hs); err != nil {
+			p.fail(err)
+			return
 		}
 		silence := p.heard.silence()
 		if silence >= p.quietMax() {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -219,13 +218,9 @@ func (t *Transport) resolve(node shard.NodeID) (string, error) {
 
 // connect prepares a connection; gRPC dials when it is used, and again when it broke.
 func (t *Transport) connect(dial func(context.Context) (net.Conn, error), more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	// The target is only a name: an address need not be spelled as gRPC wants it.
-	return grpc.NewClient("passthrough:///node", append(append(ostrakapb.DialOptions(), more...),
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
+	return ostrakapb.Dial("node", func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }, append(more,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: t.redial(), MinConnectTimeout: t.cfg.DialTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MessageBytesMax), grpc.MaxCallSendMsgSize(MessageBytesMax)),
-		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
 	)...)
 }
