@@ -11,7 +11,7 @@ import (
 // are woken, call again, and share the next message with them.
 //
 // All in one message would be too many: the client, the node and its peers would have work in turn, and none meanwhile. So one that has
-// a part of all calls goes at once, and a few are under way (docs/decisions/0026).
+// a part of all calls goes at once, and a few are under way (docs/decisions/0009).
 //
 // This is Nagle's algorithm (RFC 896), bounded so that it takes no time where there is none to gain: it begins at joinFrom calls, and none waits
 // longer than joinMax, for a shard may be without a leader. Writes don't wait for answers, and what is queued

@@ -6,7 +6,7 @@ import (
 )
 
 // Procs is how many processors each of some nodes that share this machine should use at once, as GOMAXPROCS. Left to itself each would use all,
-// and spend time on waking threads that find no processor free (docs/decisions/0028).
+// and spend time on waking threads that find no processor free (docs/decisions/0036).
 func Procs(nodes int) int {
 	return (runtime.GOMAXPROCS(0) + nodes - 1) / nodes
 }

@@ -23,7 +23,7 @@ var (
 // Log is one replica's raft.LogStore: entries without a gap, [first, last], or none.
 //
 // A shard's StoreLogs returns before the disk has the entries: the transport holds the answers that vouch for them, by
-// Appended and Notify (raft.md, gated answers). The meta group's waits, as its log is a bolt file.
+// Appended and Notify (docs/decisions/0008). The meta group's waits, as its log is a bolt file.
 //
 // raft asks for deletions of three kinds by one call; DeleteRange tells them apart.
 //

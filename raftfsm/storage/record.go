@@ -24,8 +24,8 @@ import (
 //	             removed       the replica was removed, whatever the first copy says: what it had there is gone.
 //	anything else              rot. The first copy can't be behind, nor ahead by two.
 //
-// A copy that is present but doesn't check is rot, whatever the other says: design.md's rule is not to vote
-// where they disagree, and a file that is wrong in one place may be in others.
+// A copy that is present but fails its checksum is corrupt, whatever the other says. A replica that is unsure of its
+// vote could vote twice in a term, and a file that is damaged in one place may be damaged in others.
 type record struct {
 	counter uint64
 	payload []byte

@@ -88,7 +88,7 @@ func (r *Replica) Close() error {
 //	starts after s + 1                        ErrLogGap                     ErrLogGap
 //
 // A log that ends before s is no loss: a follower may apply and snapshot what is committed elsewhere before it is
-// durable here (raft.md, gated answers, 4). Terms and votes are never touched.
+// durable here (docs/decisions/0008, condition 4). Terms and votes are never touched.
 //
 // Then the replica must reach its minimum index, else ErrReplicaBehind; and its term must be at least that of its log and
 // snapshots, which were written after it, else ErrVoteRecordDamaged.

@@ -341,7 +341,7 @@ func (s *Snapshots) termAt(index uint64, onlyNewest bool) (uint64, bool) {
 }
 
 // publish gives a finished file its name and takes it into use, once all that the log has is durable: a snapshot must not
-// overtake it (raft.md, gated answers, 4).
+// overtake it (docs/decisions/0008, condition 4).
 func (s *Snapshots) publish(file snapshotFile) error {
 	if knownbad.MinIndex {
 		if err := s.stable.raiseMinIndex(file.index); err != nil {

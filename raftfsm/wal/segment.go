@@ -211,7 +211,7 @@ var zeros [aheadBytes]byte
 
 // fillAhead is called when the log has been written in [from, end), before that is synced. Where the file's blocks were only allocated, the sync
 // makes the filesystem note that they are written now, with a write of its own: with it go those ahead, so that the next syncs are cheap.
-// All of a new file at once would be written in the background, but the disk would be busy with it while the log waits (docs/decisions/0029).
+// All of a new file at once would be written in the background, but the disk would be busy with it while the log waits (docs/decisions/0007).
 //
 // After a large write it does nothing: the zeros would last for a sync or two, and the disk would be given every byte twice.
 func (s *segment) fillAhead(from, end int64) error {

@@ -123,7 +123,7 @@ func (w *lookout) look(since int64) (stalled bool) {
 // next takes the next chunk.
 func (l *Log) next() *chunk {
 	// A write keeps its processor until it is done. Whatever can run now goes first: on one processor, messages to the other replicas, which came with the same
-	// entries, and answers that the last write has released would wait for the disk (docs/decisions/0028). Twice, since what sends them steps back itself where they
+	// entries, and answers that the last write has released would wait for the disk (docs/decisions/0007). Twice, since what sends them steps back itself where they
 	// are small: gRPC's writer waits for company so.
 	runtime.Gosched()
 	runtime.Gosched()
