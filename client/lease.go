@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -40,6 +41,8 @@ type Lease struct {
 	ctx   context.Context
 	end   context.CancelCauseFunc
 	ended chan struct{}
+	// deadline is when Done is closed unless a renewal succeeds first.
+	deadline atomic.Pointer[time.Time]
 
 	// version of the key, as far as known here: keep's until ended, then Revoke's.
 	version uint64
@@ -83,6 +86,7 @@ func (c *Client) grant(ctx context.Context, key []byte, ttl time.Duration, check
 			return nil, fmt.Errorf("lease: %w: before it was known to be granted", ErrLeaseLost)
 		}
 	}
+	l.deadline.Store(new(l.sureUntil(renewed)))
 	l.ctx, l.end = context.WithCancelCause(urgent(c.ctx)) // without renewals an overload would cost its holders the lease
 	if !c.leases.begin(func() { l.keep(renewed) }) {
 		return nil, ErrClosed
@@ -104,6 +108,10 @@ func (l *Lease) Key() []byte { return l.key }
 // long as this process gets to run and the clocks of both ends go equally fast. Neither is certain: [Lock] says what that means.
 func (l *Lease) Done() <-chan struct{} { return l.ctx.Done() }
 
+// Deadline returns when the lease counts as lost unless it is renewed first: a tenth of the TTL before its key can
+// expire. Each renewal moves it. Unlike Done, it can be handed to a watchdog that keeps running if this process stops.
+func (l *Lease) Deadline() time.Time { return *l.deadline.Load() }
+
 // Err returns nil while the lease is held, and then why it isn't any more: ErrLeaseLost, or ErrClosed after Revoke or Close.
 func (l *Lease) Err() error {
 	if l.ctx.Err() == nil {
@@ -122,6 +130,7 @@ func (l *Lease) keep(renewed time.Time) {
 		switch {
 		case err == nil:
 			renewed = began
+			l.deadline.Store(new(l.sureUntil(renewed)))
 			l.ask()
 		case l.ctx.Err() != nil: // it was revoked meanwhile
 		case ctx.Err() != nil || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrWrongCluster):

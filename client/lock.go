@@ -2,33 +2,32 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 )
 
-// Lock is a lock that this client holds, or held. Make it with [Client.Lock]. Its methods may be called from many goroutines.
+// Lock is a distributed lock, acquired with [Client.Lock]. It is safe for concurrent use.
 //
-// # What it promises, and what no lock can
+// # Fencing
 //
-// The cluster gives the lock to one client at a time, over failures and changes of leaders. It takes it back when it has not heard of the
-// holder for the lock's TTL, or everybody would wait for a dead one for ever. But a holder that is not heard of need not be dead: its
-// process may have been paused, by its garbage collector, its scheduler, its hypervisor, or a laptop's lid; its network may be slow; its
-// clock may be. It can't notice that while it is paused. So there may be a moment in which two believe to hold the lock, and one of them is
-// wrong:
+// The cluster grants a lock to one client at a time, through failures and leader changes. It releases the lock when
+// the holder has not renewed it for its TTL. But such a holder need not be dead: it may be paused or cut off. So for a
+// moment two clients may both believe that they hold the lock:
 //
 //	A  holds, token 7 ───┤ paused ································├─ writes to the file ✗
 //	B                    waits ──────┤ TTL ├── holds, token 12 ── writes to the file ─────
 //
-// [Lock.Done] tells the holder as soon as can be, and makes that rare, not impossible. If the work may at worst be done twice, that is good
-// enough. If not, what the lock protects has to help: it takes the token with each write, remembers the highest it has seen, and refuses a
-// lower one. [Lock.Token] is higher than that of all who have held the lock before.
+// Stopping work on [Lock.Done] makes that rare, not impossible. Where it must never happen, send [Lock.Token] with
+// each write, and have the protected resource reject a token lower than the highest it has seen.
 //
-// What lies in this cluster beside the lock, in keys with the same {tag}, needs no checks of its own. The lock is the key of its name, and
-// its version is the token. So a batch that compares it is done only if the lock is held at that very moment:
+// For keys with the same {tag} as the lock, the cluster does that check. A batch that compares [Lock.Held] is applied
+// only if the lock is held at that moment:
 //
 //	l, err := c.Lock(ctx, []byte("{report}lock"), 10*time.Second)
 //	…
@@ -46,18 +45,25 @@ type Lock struct {
 	queued uint64
 }
 
-// Lock waits until it has the lock of a name, or ctx ends, and keeps it until [Lock.Unlock]. ttl is how long others wait if this process
-// dies: at least [LeaseTTLMin], and better some seconds, since the cluster may need one or two to replace a node that fails. Read at [Lock]
-// what it doesn't promise.
+// ErrStalledWaiter accompanies ErrUnavailable when [Client.Lock] times out although the lock is free, because an
+// earlier waiter has not taken it. That waiter is most likely dead or paused, and loses its place when its TTL ends.
+var ErrStalledWaiter = errors.New("the lock is free, but an earlier waiter in its queue has not taken it")
+
+// Lock waits until it acquires the named lock or ctx ends, and holds it until [Lock.Unlock]. See [Lock] for what a
+// lock cannot guarantee.
 //
-// The lock is the key of that name, which nobody else must write. Its value tells the host and process that have it. Deleting it takes the
-// lock from its holder, who hears of it within a third of ttl.
+// ttl is how long others wait if this process dies. It must be at least [LeaseTTLMin], and should be several seconds,
+// since a leader election may take one or two.
 //
-// Who waits gets the lock in the order of arrival. Each follows the one before it, so that nobody asks again and again, and a lock that is given back wakes one
-// who waits, not all. One that dies is passed over once its ttl is over. Who has a place in the queue keeps it while the shard is overloaded.
+// The lock is the key called name, which nothing else may write. Its value names the holder's host and process.
+// Deleting the key breaks the lock; the holder notices within a third of ttl.
 //
-// Errors: ErrUnavailable, also where ctx ends; ErrOutcomeUnknown, after which the lock may be held by nobody for ttl; ErrLimit, ErrInvalid,
-// ErrUnsupported.
+// Waiters acquire the lock in order of arrival. Each watches the one before it, so a release wakes only one. A waiter
+// keeps its place while the shard is overloaded, and a dead one keeps it until its own ttl ends. A call that times out
+// behind another waiter takes up to half a second longer, to find out whether that is the cause.
+//
+// Errors: ErrUnavailable, also when ctx ends, and then possibly with [ErrStalledWaiter]; ErrOutcomeUnknown, after which
+// the lock may stay blocked for ttl; ErrLimit, ErrInvalid, ErrUnsupported.
 func (c *Client) Lock(ctx context.Context, name []byte, ttl time.Duration) (*Lock, error) {
 	for {
 		l := &Lock{c: c, name: bytes.Clone(name)}
@@ -130,7 +136,7 @@ func (l *Lock) advance(ctx context.Context) error {
 			before = l.name
 		}
 		if l.queued == 0 { // others may have come before it is there
-			r, err := l.c.Set(ctx, l.place, nil, WithLease(l.lease.Key()))
+			r, err := l.c.Set(ctx, l.place, holder(), WithLease(l.lease.Key()))
 			if err != nil {
 				return err
 			}
@@ -143,26 +149,34 @@ func (l *Lock) advance(ctx context.Context) error {
 	}
 }
 
-// before is the place in the queue right before this lock's; nil: it is the first.
-func (l *Lock) before(ctx context.Context) (key []byte, err error) {
+// before returns the key of the place right before this lock's in the queue, or nil if it is the first.
+func (l *Lock) before(ctx context.Context) ([]byte, error) {
+	ahead, err := l.ahead(ctx, KeysOnly())
+	if err != nil || len(ahead) == 0 {
+		return nil, err
+	}
+	return slices.MaxFunc(ahead, byVersion).Key, nil
+}
+
+// ahead returns the places of the waiters that arrived earlier.
+func (l *Lock) ahead(ctx context.Context, opts ...ScanOption) (places []Item, err error) {
 	prefix, err := queueOf(l.name)
 	if err != nil {
 		return nil, err
 	}
-	var version uint64
-	for item, err := range l.c.Scan(ctx, Prefix(prefix), KeysOnly()) {
+	for item, err := range l.c.Scan(ctx, Prefix(prefix), opts...) {
 		if err != nil {
 			return nil, err
 		}
-		if len(item.Key) != len(l.place) { // one in the queue of a lock with a longer name, or the user's
-			continue
-		}
-		if item.Version > version && (l.queued == 0 || item.Version < l.queued) {
-			key, version = item.Key, item.Version
+		// A key of another length is in the queue of a lock with a longer name, or the user's.
+		if len(item.Key) == len(l.place) && (l.queued == 0 || item.Version < l.queued) {
+			places = append(places, item)
 		}
 	}
-	return key, nil
+	return places, nil
 }
+
+func byVersion(a, b Item) int { return cmp.Compare(a.Version, b.Version) }
 
 // take takes the lock if it is free, and leaves the queue in the same step. Errors: ErrConditionNotMet where it isn't.
 func (l *Lock) take(ctx context.Context) error {
@@ -200,7 +214,7 @@ func (l *Lock) waitFor(ctx context.Context, key []byte) error {
 		case l.lease.Err() != nil:
 			return l.lease.Err()
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w: somebody else has it: %w", ErrUnavailable, endOf(ctx))
+			return fmt.Errorf("%w: %w: %w", ErrUnavailable, l.obstacle(ctx, key), endOf(ctx))
 		case errors.Is(err, ErrUnsupported) || errors.Is(err, ErrLimit): // nodes keep no history, or have too many watches
 			sleep(ctx, lockLook)
 			if _, err := l.c.TTL(ctx, key); errors.Is(err, ErrNotFound) {
@@ -210,6 +224,38 @@ func (l *Lock) waitFor(ctx context.Context, key []byte) error {
 			return err
 		}
 	}
+}
+
+// diagnosisTimeout bounds the reads that explain why a wait timed out.
+const diagnosisTimeout = 500 * time.Millisecond
+
+var (
+	errLockHeld   = errors.New("the lock is held by another client")
+	errLockQueued = errors.New("an earlier waiter is still ahead in the lock's queue")
+)
+
+// obstacle explains why a wait for a key, the lock's or a place in its queue, lasted until ctx ended.
+func (l *Lock) obstacle(ctx context.Context, key []byte) error {
+	switch {
+	case bytes.Equal(key, l.name):
+		return errLockHeld
+	case !errors.Is(ctx.Err(), context.DeadlineExceeded): // a caller that cancels wants no delay
+		return errLockQueued
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), diagnosisTimeout)
+	defer cancel()
+	if _, err := l.c.TTL(ctx, l.name); err == nil {
+		return errLockHeld
+	} else if !errors.Is(err, ErrNotFound) {
+		return errLockQueued
+	}
+	ahead, err := l.ahead(ctx)
+	if err != nil || len(ahead) == 0 {
+		return errLockQueued
+	}
+	first := slices.MinFunc(ahead, byVersion)
+	return fmt.Errorf("%w: waiter %.100q is probably dead or paused, and its place expires in %s",
+		ErrStalledWaiter, cmp.Or(string(first.Value), "unknown"), first.TTL.Round(100*time.Millisecond))
 }
 
 // follow waits for a key's end for a TTL at most: one that has expired is told of when it is reaped, which may take long on a busy node. Errors:
@@ -251,24 +297,27 @@ func (l *Lock) check(ctx context.Context) error {
 	}
 	info, err := l.c.TTL(ctx, l.name)
 	if errors.Is(err, ErrNotFound) || err == nil && info.Version != token {
-		return errors.New("somebody else has deleted or written the lock's key")
+		return errors.New("another client deleted or overwrote the lock's key")
 	}
 	return nil
 }
 
-// Token returns the lock's fencing token, which is its key's version: higher than that of everybody who has had the lock before.
+// Token returns the fencing token, the version of the lock's key. It is higher than that of every earlier holder.
 func (l *Lock) Token() uint64 { return l.token.Load() }
 
-// Held holds in a [Batch] as long as the lock is held: the batch then is done by no one but its holder.
+// Held returns a comparison for a [Batch] that is true as long as this lock is held.
 func (l *Lock) Held() Comparison { return VersionIs(l.name, l.Token()) }
 
-// Done is closed when the lock is lost or given back. See [Lease.Done] for when, and [Lock] for what it can't tell.
+// Done is closed when the lock is lost or released. See [Lease.Done] for when, and [Lock] for its limits.
 func (l *Lock) Done() <-chan struct{} { return l.lease.Done() }
+
+// Deadline returns when the lock counts as lost unless it is renewed first. See [Lease.Deadline].
+func (l *Lock) Deadline() time.Time { return l.lease.Deadline() }
 
 // Err returns nil while the lock is held, then ErrLeaseLost, or ErrClosed after Unlock or Close.
 func (l *Lock) Err() error { return l.lease.Err() }
 
-// Unlock gives the lock back, if it is still held: it never takes it from another holder. Errors: as those of [Lease.Revoke].
+// Unlock releases the lock if it is still held; it never affects another holder. Errors: see [Lease.Revoke].
 func (l *Lock) Unlock(ctx context.Context) error { return l.lease.Revoke(ctx) }
 
 // holder says who holds a lock, for people.
@@ -286,7 +335,7 @@ func beside(key, suffix []byte) ([]byte, error) {
 		return append(bytes.Clone(key), suffix...), nil
 	}
 	if bytes.IndexByte(key, '}') >= 0 {
-		return nil, &InvalidError{Field: "name", Message: "has a } that ends no {tag}"}
+		return nil, &InvalidError{Field: "name", Message: "has a } that does not close a {tag}"}
 	}
 	return append(append(append([]byte{'{'}, key...), '}'), suffix...), nil
 }

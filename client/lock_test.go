@@ -27,6 +27,8 @@ func TestLocks(t *testing.T) {
 		"dead holder":           lockOfADeadHolder,
 		"order of arrival":      locksAreFair,
 		"a waiter that leaves":  waiterLeaves,
+		"a dead waiter":         waiterDies,
+		"deadline":              lockDeadlineMoves,
 		"a queue of the user's": lockBesideAQueue,
 		"names alike":           locksOfNamesAlike,
 	} {
@@ -81,7 +83,7 @@ func waitInVain(t *testing.T, c *client.Client, name string, ttl time.Duration) 
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		_, err := c.Lock(ctx, []byte(name), ttl)
 		cancel()
-		if errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "somebody else has it") {
+		if errors.Is(err, client.ErrUnavailable) && errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "held by another client") {
 			return
 		}
 		if err == nil || timeout > 10*time.Second {
@@ -312,5 +314,56 @@ func locksAreFair(t *testing.T, cluster *clienttest.Cluster) {
 	}
 	if asked > 2*waiters {
 		t.Errorf("the lock was asked for %d times by %d who waited", asked, waiters)
+	}
+}
+
+// A caller that times out behind a dead waiter learns whether the lock is held or free.
+func waiterDies(t *testing.T, cluster *clienttest.Cluster) {
+	c := cluster.Client(t)
+	l := mustLock(t, c, "stalled", time.Minute)
+	// What a killed waiter leaves behind.
+	lease := []byte("{stalled}/lease/0123456789abcdef")
+	if _, err := c.Set(t.Context(), lease, nil, client.WithTTL(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	place := []byte("{stalled}lock-queue/0123456789abcdef")
+	if _, err := c.Set(t.Context(), place, []byte("web1, process 7"), client.WithLease(lease)); err != nil {
+		t.Fatal(err)
+	}
+	waitInVain(t, c, "stalled", 5*time.Second)
+	if err := l.Unlock(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for timeout := 50 * time.Millisecond; ; timeout *= 4 {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		_, err := c.Lock(ctx, []byte("stalled"), 5*time.Second)
+		cancel()
+		if errors.Is(err, client.ErrStalledWaiter) {
+			if !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "web1, process 7") ||
+				strings.Contains(err.Error(), "expires in 0s") {
+				t.Errorf("behind a dead waiter: %v", err)
+			}
+			return
+		}
+		if err == nil || strings.Contains(err.Error(), "held") || timeout > 10*time.Second {
+			t.Fatalf("behind a dead waiter: %v", err)
+		}
+	}
+}
+
+// The deadline lies before the key's expiry, and renewals move it.
+func lockDeadlineMoves(t *testing.T, cluster *clienttest.Cluster) {
+	const ttl = 5 * time.Second
+	l := mustLock(t, cluster.Client(t), "deadline", ttl)
+	first := l.Deadline()
+	if left := time.Until(first); left > ttl*9/10 {
+		t.Errorf("the deadline is %s away", left)
+	}
+	for !l.Deadline().After(first) {
+		select {
+		case <-l.Done():
+			t.Fatalf("lost before the deadline moved: %v", l.Err())
+		case <-time.After(10 * time.Millisecond):
+		}
 	}
 }

@@ -50,6 +50,8 @@ var exits = []struct {
 	{client.ErrTooOld, exitUnavailable, "raise --max-age, or drop --or-fail to fall back to the leader"},
 	{client.ErrScanLost, exitUnavailable,
 		"the output so far is correct: continue with --after, or read without a snapshot (`export --live`)"},
+	{client.ErrStalledWaiter, exitUnavailable,
+		"retry when that waiter's place has expired, or wait for it with a longer --timeout"},
 	{client.ErrUnavailable, exitUnavailable,
 		"nothing was changed, trying again is safe; `ostraka cluster status` shows which nodes are up"},
 	{client.ErrAlreadyMember, exitError,

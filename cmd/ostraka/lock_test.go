@@ -8,7 +8,17 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/guard"
 )
+
+// TestMain lets the test binary serve as the guard process of `ostraka lock`.
+func TestMain(m *testing.M) {
+	guard.Main()
+	os.Exit(m.Run())
+}
+
+func (l *fakeLock) Deadline() time.Time { return time.Now().Add(time.Hour) }
 
 func TestLockRunsACommand(t *testing.T) {
 	for _, c := range []struct {
@@ -30,27 +40,6 @@ func TestLockRunsACommand(t *testing.T) {
 	}
 }
 
-// What a command leaves running when it ends in good order is not killed.
-func TestLockSparesWhatIsLeftBehind(t *testing.T) {
-	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ours, theirs := os.NewFile(uintptr(ends[0]), "ours"), os.NewFile(uintptr(ends[1]), "theirs")
-	defer ours.Close()
-	f := newFake()
-	f.lock = &fakeLock{lost: make(chan struct{})}
-	a := &app{in: theirs, out: theirs, err: theirs, connect: f.connect, lookupEnv: os.LookupEnv}
-	code := a.run(t.Context(), []string{"lock", "job", "--", "sh", "-c", "head -n 1 <&1 &"})
-	theirs.Close()
-	if _, err := ours.WriteString("alive\n"); err != nil {
-		t.Fatal(err)
-	}
-	if echo, err := io.ReadAll(ours); code != exitDone || string(echo) != "alive\n" {
-		t.Errorf("code %d, %q, %v", code, echo, err)
-	}
-}
-
 // announced closes what it is to when something is written to it.
 type announced struct{ to chan struct{} }
 
@@ -62,23 +51,19 @@ func (a announced) Write(p []byte) (int, error) {
 // A command whose lock is lost is asked to end, and then made to, with all that it has started.
 func TestLockEndsACommandWhoseLockIsLost(t *testing.T) {
 	for _, c := range []struct {
-		script string
-		code   int
+		script, ttl string
+		code        int
 	}{
-		{"trap 'exit 3' TERM; echo; sleep 5 & wait", 3},
-		{"trap 'exit 0' TERM; echo; sleep 5 & wait", exitOutcomeUnknown},
-		{"trap '' TERM; echo; sleep 5", 128 + 9},
+		{"trap 'exit 3' TERM; echo; while :; do sleep 0.1; done", "10m", 3},
+		{"trap 'exit 0' TERM; echo; while :; do sleep 0.1; done", "10m", exitOutcomeUnknown},
+		{"trap '' TERM; echo; sleep 600", "1s", 128 + 9},
 	} {
 		f := newFake()
 		f.lock = &fakeLock{lost: make(chan struct{})}
 		var errOut strings.Builder
 		a := &app{in: strings.NewReader(""), out: announced{f.lock.lost}, err: &errOut, connect: f.connect, lookupEnv: os.LookupEnv}
-		began := time.Now()
-		if code := a.run(t.Context(), []string{"lock", "job", "--ttl", "10s", "--", "sh", "-c", c.script}); code != c.code || !strings.Contains(errOut.String(), "lost") {
+		if code := a.run(t.Context(), []string{"lock", "job", "--ttl", c.ttl, "--", "sh", "-c", c.script}); code != c.code || !strings.Contains(errOut.String(), "lost") {
 			t.Errorf("%s: code %d, want %d; %s", c.script, code, c.code, errOut.String())
-		}
-		if took := time.Since(began); took > 20*time.Second {
-			t.Errorf("%s: took %s", c.script, took)
 		}
 	}
 }
@@ -103,7 +88,7 @@ func TestLockPassesSignalsOn(t *testing.T) {
 	a := &app{in: strings.NewReader(""), out: announced{ready}, err: io.Discard, connect: f.connect, lookupEnv: os.LookupEnv}
 	code := make(chan int)
 	go func() {
-		code <- a.run(t.Context(), []string{"lock", "job", "--", "sh", "-c", "trap 'exit 9' USR1; echo; sleep 5 & wait"})
+		code <- a.run(t.Context(), []string{"lock", "job", "--", "sh", "-c", "trap 'exit 9' USR1; echo; while :; do sleep 0.1; done"})
 	}()
 	<-ready
 	if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {

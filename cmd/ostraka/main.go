@@ -20,9 +20,12 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/guard"
 )
 
 func main() {
+	guard.Main()
 	if len(os.Args) > 1 && os.Args[1] == "server" {
 		keepSysmonAwake(tracePeriod)
 	}

@@ -157,7 +157,7 @@ func TestLockCommand(t *testing.T) {
 
 	for _, timeout := range []string{"300ms", "5s", "30s"} { // on a busy machine it takes longer to learn who has it
 		status, _, stderr := ostraka(t, "", "lock", "job", at, "--timeout="+timeout, "--", "true")
-		if status == 5 && strings.Contains(stderr, "somebody else has it") {
+		if status == 5 && strings.Contains(stderr, "held by another client") {
 			break
 		}
 		if timeout == "30s" || status != 5 {

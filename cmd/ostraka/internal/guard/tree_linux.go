@@ -1,0 +1,60 @@
+package guard
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+const adoptsOrphans = true
+
+// adoptOrphans makes this process, in place of init, the parent of descendants whose parent exits.
+func adoptOrphans() (restore func(), err error) {
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return nil, fmt.Errorf("becoming a subreaper: %w", err)
+	}
+	return func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) }, nil
+}
+
+// executable is this very program, even if its file has been replaced by an upgrade.
+func executable() (string, error) { return "/proc/self/exe", nil }
+
+// setProcessName replaces the "exe" that top would show.
+func setProcessName() { _ = os.WriteFile("/proc/self/comm", []byte(processName), 0) }
+
+func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
+
+// descendants lists this process's descendants, parents first, without the subtrees of those in except.
+func descendants(except []process) []process {
+	self := os.Getpid()
+	if name, _ := os.Readlink("/proc/self"); name != strconv.Itoa(self) {
+		return nil // /proc belongs to another PID namespace
+	}
+	entries, _ := os.ReadDir("/proc")
+	children := make(map[int][]process)
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil || slices.ContainsFunc(except, func(p process) bool { return p.pid == pid }) {
+			continue
+		}
+		// The format is "pid (name) state parent group ...", and the name may contain anything. See proc_pid_stat(5).
+		stat, _ := os.ReadFile("/proc/" + entry.Name() + "/stat")
+		var state string
+		var parent, group int
+		if _, err := fmt.Sscan(string(stat[bytes.LastIndexByte(stat, ')')+1:]), &state, &parent, &group); err == nil {
+			children[parent] = append(children[parent], process{pid, group})
+		}
+	}
+	found := children[self]
+	delete(children, self)
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].pid]...)
+		delete(children, found[i].pid) // the listing is not atomic: a reused PID could form a cycle
+	}
+	return found
+}
