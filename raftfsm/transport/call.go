@@ -124,7 +124,7 @@ func (d *dialed) wait(until limit, request *ostrakapb.Envelope, w *waiter[*ostra
 	select {
 	case e := <-w.answer:
 		if e.Error != "" {
-			return nil, &RemoteError{Node: d.pipe.peer.node, Text: e.Error}
+			return nil, remoteError(d.pipe.peer.node, e)
 		}
 		return e, nil
 	case <-d.pipe.done:

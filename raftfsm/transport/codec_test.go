@@ -4,6 +4,7 @@ package transport
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
 	"testing"
 	"time"
@@ -190,4 +191,25 @@ func FuzzEnvelope(f *testing.F) {
 			t.Errorf("%+v became %+v, %v", request, second, err)
 		}
 	})
+}
+
+// A missing replica is recognized by its code, and by its text in both directions where a peer knows no codes.
+func TestRefusalOfAMissingReplica(t *testing.T) {
+	const text = "transport: no such replica here: group 7"
+	sent := refusal(new(ostrakapb.Envelope), fmt.Errorf("%w: group 7", ErrNoReplica))
+	if sent.Error != text {
+		t.Errorf("peers without codes expect %q, not %q", text, sent.Error)
+	}
+	for _, c := range []struct {
+		answer *ostrakapb.Envelope
+		absent bool
+	}{
+		{&ostrakapb.Envelope{Error: "in other words", ErrorCode: sent.ErrorCode}, true},
+		{&ostrakapb.Envelope{Error: text}, true},
+		{refusal(new(ostrakapb.Envelope), ErrInboxFull), false},
+	} {
+		if isAbsent(remoteError("n2", c.answer)) != c.absent {
+			t.Errorf("%v: absent is %v", c.answer, !c.absent)
+		}
+	}
 }

@@ -20,6 +20,7 @@ import (
 
 var (
 	// ErrNoReplica: the replica that a request is for is not open here.
+	// Its text must stay: builds that send and read no refusal codes recognize it by that.
 	ErrNoReplica = errors.New("transport: no such replica here")
 	// ErrInboxFull: the replica's raft is behind by inboxMax requests.
 	ErrInboxFull = errors.New("transport: the replica's inbox is full")
@@ -35,6 +36,16 @@ var (
 type RemoteError struct {
 	Node shard.NodeID
 	Text string
+	Code ostrakapb.RefusalCode
+}
+
+// remoteError is the failure that an answer reports.
+func remoteError(node shard.NodeID, answer *ostrakapb.Envelope) *RemoteError {
+	e := &RemoteError{Node: node, Text: answer.GetError(), Code: answer.GetErrorCode()}
+	if e.Code == ostrakapb.RefusalCode_REFUSAL_CODE_UNSPECIFIED && strings.HasPrefix(e.Text, ErrNoReplica.Error()) {
+		e.Code = ostrakapb.RefusalCode_REFUSAL_CODE_NO_REPLICA // from a build that sends no codes
+	}
+	return e
 }
 
 func (e *RemoteError) Error() string { return fmt.Sprintf("transport: node %s: %s", e.Node, e.Text) }
@@ -384,7 +395,7 @@ func withoutEntries(args any) any {
 // isAbsent tells whether a peer answered ErrNoReplica.
 func isAbsent(err error) bool {
 	remote, ok := err.(*RemoteError)
-	return ok && strings.HasPrefix(remote.Text, ErrNoReplica.Error())
+	return ok && remote.Code == ostrakapb.RefusalCode_REFUSAL_CODE_NO_REPLICA
 }
 
 // ask sends a request once, and waits for its answer.
@@ -395,9 +406,7 @@ func (f *Facade) ask(until limit, to *target, args any, w *waiter[*ostrakapb.Env
 	}
 	request := f.envelope(to.replica, args)
 	if entryBytes(request) > f.t.cfg.FrameBytesMax {
-		if answer, err := f.sendLarge(d, request); err != errOldPeer {
-			return answer, err
-		}
+		return f.sendLarge(d, request)
 	}
 	if now := time.Since(f.t.began); request.GetAppend() != nil && to.rests(now, opts.entries) && !f.hurried(now) {
 		request.Unhurried = true

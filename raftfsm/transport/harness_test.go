@@ -141,8 +141,6 @@ type testNode struct {
 	refusals chan error
 	learned  chan *ostrakapb.Handshake
 	stopped  bool
-	// old: it does not know AppendLarge.
-	old atomic.Bool
 }
 
 // raftService is how the server embeds a Transport.
@@ -160,9 +158,6 @@ func (s *raftService) InstallSnapshot(stream grpc.ClientStreamingServer[ostrakap
 }
 
 func (s *raftService) AppendLarge(stream grpc.ClientStreamingServer[ostrakapb.SnapshotChunk, ostrakapb.Envelope]) error {
-	if s.node.old.Load() {
-		return s.UnimplementedRaftServer.AppendLarge(stream)
-	}
 	return s.node.ended(s.node.Transport.AppendLarge(stream))
 }
 

@@ -11,8 +11,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
@@ -21,7 +19,7 @@ import (
 // A large append, one whose only entry is larger than a frame, has a stream of its own on the connection that snapshots use. On the shared
 // one all groups would wait behind it, heartbeats too, and over a narrow line for longer than their followers are patient.
 
-// sendLarge sends a large append without its data, and that behind it. A node of an earlier build does not know such streams: errOldPeer.
+// sendLarge sends a large append without its data, and that behind it.
 //
 // It ends with the link, which notices within seconds that a node is gone. Its own connection takes half a minute for that, and the group may need
 // this replica as soon as it is back.
@@ -44,14 +42,8 @@ func (f *Facade) sendLarge(d *dialed, request *ostrakapb.Envelope) (*ostrakapb.E
 	}) {
 		return nil, ErrClosed
 	}
-	answer, err := f.upload(ctx, d.pipe.peer.node, ostrakapb.RaftClient.AppendLarge, request, int64(len(data)), bytes.NewReader(data), f.t.cfg.AppendTimeout)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, errOldPeer
-	}
-	return answer, err
+	return f.upload(ctx, d.pipe.peer.node, ostrakapb.RaftClient.AppendLarge, request, int64(len(data)), bytes.NewReader(data), f.t.cfg.AppendTimeout)
 }
-
-var errOldPeer = errors.New("transport: the node does not know streams for large appends")
 
 // ErrLargeFull: too many large appends to a replica are under way.
 var ErrLargeFull = errors.New("transport: too many large entries are on their way to the replica")

@@ -108,23 +108,6 @@ func TestDeposedWhileItSends(t *testing.T) {
 	}
 }
 
-// TestLargeEntryToAnOldBuild: a node that knows no stream for large entries gets them by the shared one.
-func TestLargeEntryToAnOldBuild(t *testing.T) {
-	net := newNetwork(t)
-	n1, n2 := net.node("n1"), net.node("n2")
-	n2.old.Store(true)
-	leader, f := n1.open(7, 1), n2.open(7, 2)
-	acceptAll(t, f)
-	large := &raft.Log{Index: 2, Term: 2, Type: raft.LogCommand, Data: make([]byte, 2<<20)}
-	resp, err := leader.sendAppend(f, raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, Entries: []*raft.Log{large}})
-	if err != nil || resp.LastLog != 2 {
-		t.Fatalf("%+v, %v", resp, err)
-	}
-	if got := n1.Stats()["n2"].Sent.Bytes; got < 2<<20 {
-		t.Errorf("%d bytes went by the shared stream", got)
-	}
-}
-
 // outliningGate leaves out the data of all entries, as the log does with large ones.
 type outliningGate struct {
 	durable

@@ -201,6 +201,9 @@ func answerTo(request *ostrakapb.Envelope) *ostrakapb.Envelope {
 func refusal(request *ostrakapb.Envelope, err error) *ostrakapb.Envelope {
 	answer := answerTo(request)
 	answer.Error = err.Error()
+	if errors.Is(err, ErrNoReplica) {
+		answer.ErrorCode = ostrakapb.RefusalCode_REFUSAL_CODE_NO_REPLICA
+	}
 	return answer
 }
 

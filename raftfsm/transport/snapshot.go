@@ -95,7 +95,7 @@ func (f *Facade) upload(ctx context.Context, node shard.NodeID, open opener, req
 	case err != nil:
 		return nil, causeOr(ctx, err)
 	case answer.Error != "":
-		return nil, &RemoteError{Node: node, Text: answer.Error}
+		return nil, remoteError(node, answer)
 	}
 	p.counters.received.envelopes.Add(1)
 	return answer, nil
