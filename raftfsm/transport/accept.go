@@ -55,7 +55,7 @@ func (p *peer) accept(newest *pipe, incarnation uint64) error {
 	defer p.mu.Unlock()
 	if p.accepted != nil {
 		if incarnation < p.incarnation {
-			return fmt.Errorf("%w: %q, %d before %d", ErrOldIncarnation, p.node, incarnation, p.incarnation)
+			return fmt.Errorf("%w: node %q has incarnation %d, expected at least %d", ErrOldIncarnation, p.node, incarnation, p.incarnation)
 		}
 		p.accepted.fail(ErrReplaced)
 	}

@@ -63,7 +63,7 @@ func decodeRequest(e *ostrakapb.Envelope) (any, error) {
 	case *ostrakapb.Envelope_Install:
 		return decodeInstall(body.Install)
 	}
-	return nil, fmt.Errorf("%w: %T is no request", ErrMalformed, e.GetBody())
+	return nil, fmt.Errorf("%w: %T is not a request", ErrMalformed, e.GetBody())
 }
 
 // setReply puts raft's answer into an envelope.
@@ -119,7 +119,7 @@ func readReply(e *ostrakapb.Envelope, reply any) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: %T does not answer for a %T", ErrMalformed, e.GetBody(), reply)
+	return fmt.Errorf("%w: response %T does not match %T", ErrMalformed, e.GetBody(), reply)
 }
 
 func encodeHeader(h raft.RPCHeader) *ostrakapb.RaftHeader {
@@ -166,7 +166,7 @@ func decodeAppend(m *ostrakapb.AppendEntries) (*raft.AppendEntriesRequest, error
 	}
 	for i, entry := range entries {
 		if want := r.PrevLogEntry + uint64(i) + 1; entry.GetIndex() != want || entry.GetTerm() > r.Term {
-			return nil, fmt.Errorf("%w: entry %d of term %d where entry %d is due in term %d",
+			return nil, fmt.Errorf("%w: got entry %d of term %d, want entry %d of term %d at most",
 				ErrMalformed, entry.GetIndex(), entry.GetTerm(), want, r.Term)
 		}
 		l, err := decodeEntry(entry)

@@ -25,11 +25,11 @@ var (
 	// ErrInboxFull: the replica's raft is behind by inboxMax requests.
 	ErrInboxFull = errors.New("transport: the replica's inbox is full")
 	// ErrNotSender: the request's header names another replica than the one it came from.
-	ErrNotSender = errors.New("transport: the header names another sender")
+	ErrNotSender = errors.New("transport: sender does not match the message header")
 	// ErrNotLeading: a TimeoutNow of a replica that has led in no term.
-	ErrNotLeading = errors.New("transport: no term to hand over")
+	ErrNotLeading = errors.New("transport: no leadership to transfer")
 	// ErrRefused: the peer refused a pre-vote request.
-	ErrRefused = errors.New("transport: refused by the node")
+	ErrRefused = errors.New("transport: refused by the peer")
 )
 
 // RemoteError is what a peer answered in place of a result.

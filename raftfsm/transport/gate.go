@@ -50,13 +50,13 @@ type Gate interface {
 }
 
 // ErrDiskStalled: the disk of the replica's node does not answer.
-var ErrDiskStalled = errors.New("transport: the disk does not answer")
+var ErrDiskStalled = errors.New("transport: disk is stalled")
 
 // ErrForgetful: the replica does not take part in elections, see Gate.Forgetful.
-var ErrForgetful = errors.New("transport: the replica may have forgotten what it vouched for, and has no vote until it has caught up")
+var ErrForgetful = errors.New("transport: replica may have lost acknowledged entries and cannot vote until it catches up")
 
 // ErrHeldFull: too many answers of a replica wait for its disk.
-var ErrHeldFull = errors.New("transport: too many answers wait for the disk")
+var ErrHeldFull = errors.New("transport: too many responses are waiting for a disk sync")
 
 // heldMax bounds the answers of one replica that wait for its disk. A peer has one append under way and a few that it has
 // given up on.
@@ -129,7 +129,7 @@ func (f *Facade) awaitDurable(until limit, sequence uint64) error {
 	select {
 	case err := <-done:
 		if err != nil {
-			return fmt.Errorf("transport: the answer is not vouched for here: %w", err)
+			return fmt.Errorf("transport: the local log is not durable: %w", err)
 		}
 		return nil
 	case <-until.deadline:

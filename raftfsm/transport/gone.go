@@ -16,7 +16,7 @@ import (
 // its port is refused. Silence proves nothing and must be waited out; a refusal is as good as a word.
 
 const (
-	// goneTimeout bounds one look whether a node's process has ended.
+	// goneTimeout bounds one look whether peer process has exited.
 	goneTimeout = time.Second
 	// goneTries and gonePause, which doubles: the kernel closes a dead process's sockets one by one, and the one it listened on may
 	// still be there, for as long as it takes on a busy machine to take the memory back.
@@ -39,16 +39,16 @@ func (t *Transport) broke(p *peer) {
 		err := t.refuses(p.node)
 		p.asked.Store(false)
 		if err != nil {
-			t.cfg.Logger.Debug("a stream broke, but the node's process may still run", "peer", p.node, "error", err)
+			t.cfg.Logger.Debug("stream broke, but the peer may still be running", "peer", p.node, "error", err)
 			return
 		}
-		t.cfg.Logger.Info("a node's process has ended", "peer", p.node)
+		t.cfg.Logger.Info("peer process has exited", "peer", p.node)
 		(*told)(t.ctx, p.node)
 	})
 }
 
 // errListens: somebody takes connections where a node had its port.
-var errListens = errors.New("it takes connections")
+var errListens = errors.New("the port accepts connections")
 
 // refuses returns nil if connecting to a node is refused, and else what came of it.
 func (t *Transport) refuses(node shard.NodeID) error {
@@ -121,7 +121,7 @@ func (t *Transport) stalled(p *peer) {
 	if told == nil || t.ctx.Err() != nil || !p.stalling.CompareAndSwap(false, true) {
 		return
 	}
-	t.cfg.Logger.Info("a node's disk does not answer", "peer", p.node)
+	t.cfg.Logger.Info("peer reports a stalled disk", "peer", p.node)
 	t.start(func() {
 		(*told)(t.ctx, p.node)
 		p.stalling.Store(false)

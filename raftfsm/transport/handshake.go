@@ -15,17 +15,17 @@ const HandshakeFormat = 2
 // Why a stream is refused. Both ends send their handshake before they judge the other's, so each end can tell for itself.
 var (
 	// ErrWrongCluster: the peer belongs to another cluster, or one of the two belongs to none yet.
-	ErrWrongCluster = errors.New("transport: node of another cluster")
+	ErrWrongCluster = errors.New("transport: peer belongs to another cluster")
 	// ErrStranger: the peer names this cluster, which knows of no such node.
-	ErrStranger = errors.New("transport: the cluster has no such node")
+	ErrStranger = errors.New("transport: peer is not a member of the cluster")
 	// ErrWrongNode: who answers at the address is not the node that was meant.
-	ErrWrongNode = errors.New("transport: another node than expected")
+	ErrWrongNode = errors.New("transport: unexpected node ID")
 	// ErrFormat: the peer speaks another version of the node-to-node messages.
-	ErrFormat = errors.New("transport: node speaks another message format")
+	ErrFormat = errors.New("transport: peer uses another protocol version")
 	// ErrOldIncarnation: a stream of a later start of the same node is already there.
-	ErrOldIncarnation = errors.New("transport: stream of an earlier start of the node")
+	ErrOldIncarnation = errors.New("transport: peer has a stream with a higher incarnation")
 	// ErrOutlived: the peer lost its data and was taken back; this is what it was before.
-	ErrOutlived = errors.New("transport: an earlier life of the node")
+	ErrOutlived = errors.New("transport: peer was replaced after it lost its data")
 	// ErrReplaced: a newer stream of the same node took this one's place.
 	ErrReplaced = errors.New("transport: stream replaced by a newer one")
 )
@@ -52,7 +52,7 @@ func (t *Transport) judge(hs *ostrakapb.Handshake, expected shard.NodeID) error 
 	case hs == nil:
 		return fmt.Errorf("%w: no handshake", ErrMalformed)
 	case hs.Format != HandshakeFormat:
-		return fmt.Errorf("%w: %d, not %d", ErrFormat, hs.Format, HandshakeFormat)
+		return fmt.Errorf("%w: got %d, want %d", ErrFormat, hs.Format, HandshakeFormat)
 	case own == "" || hs.ClusterId != own:
 		return fmt.Errorf("%w: node %q of cluster %q met node %q of cluster %q", ErrWrongCluster, t.cfg.Self, own, from, hs.ClusterId)
 	case from == "" || from == t.cfg.Self || expected != "" && from != expected:

@@ -206,7 +206,7 @@ func (d *dialed) end(err error) {
 func (d *dialed) settleHeartbeats(replies *ostrakapb.HeartbeatReplies) error {
 	n := len(replies.Row)
 	if len(replies.Term) != n || len(replies.Success) != n || len(replies.Agreed) != n && len(replies.Agreed) != 0 {
-		return fmt.Errorf("%w: answers to heartbeats in columns of %d, %d, %d and %d rows", ErrMalformed,
+		return fmt.Errorf("%w: heartbeat responses in columns of %d, %d, %d and %d rows", ErrMalformed,
 			n, len(replies.Term), len(replies.Success), len(replies.Agreed))
 	}
 	g := d.rounds.sent[replies.Round]

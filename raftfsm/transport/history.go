@@ -11,9 +11,9 @@ import (
 // Why a message that arrived is not handed to raft.
 var (
 	// ErrOvertaken: a later message of the same sender was delivered before this one.
-	ErrOvertaken = errors.New("transport: overtaken by a later message")
+	ErrOvertaken = errors.New("transport: message arrived out of order")
 	// ErrDeposed: a message of a leader whose term has passed here.
-	ErrDeposed = errors.New("transport: of a leader that has been deposed")
+	ErrDeposed = errors.New("transport: message from a deposed leader")
 )
 
 // history is what one local replica has been sent, by whom. It outlives the Facade: a group that is restarted inside
@@ -56,7 +56,7 @@ func (h *history) deliver(from shard.ReplicaID, at position) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if last := h.delivered[from]; !last.before(at) {
-		return fmt.Errorf("%w: %d of term %d came after %d of term %d", ErrOvertaken, at.sequence, at.term, last.sequence, last.term)
+		return fmt.Errorf("%w: sequence %d of term %d after sequence %d of term %d", ErrOvertaken, at.sequence, at.term, last.sequence, last.term)
 	}
 	h.delivered[from] = at
 	return nil

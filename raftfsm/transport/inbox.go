@@ -53,7 +53,7 @@ func (f *Facade) admit(from shard.NodeID, request *ostrakapb.Envelope) (any, err
 	header := command.(raft.WithRPCHeader).GetRPCHeader()
 	want := f.senders.of(from, shard.ReplicaID(request.GetFromReplica()))
 	if !bytes.Equal(header.Addr, want.address) || !bytes.Equal(header.ID, want.id) {
-		return nil, fmt.Errorf("%w: %q (%q) by way of %q", ErrNotSender, header.Addr, header.ID, want.address)
+		return nil, fmt.Errorf("%w: header names %q (%q), sent by %q", ErrNotSender, header.Addr, header.ID, want.address)
 	}
 	if a, ok := command.(*raft.AppendEntriesRequest); ok {
 		lowerCommit(a)

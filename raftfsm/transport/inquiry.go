@@ -47,7 +47,7 @@ func (f *Facade) LeaderApplied(ctx context.Context, leader raft.ServerAddress, t
 	}
 	applied := answer.GetConfirmReply().GetApplied()
 	if applied == 0 { // as of a build that takes it for a question of a leader
-		return 0, fmt.Errorf("transport: node %s does not tell how far it has applied", to.peer.node)
+		return 0, fmt.Errorf("transport: node %s did not report its applied index", to.peer.node)
 	}
 	return applied, nil
 }
@@ -88,7 +88,7 @@ func (f *Facade) tellRaft(request any) error {
 func (p *pipe) answerInquiry(request *ostrakapb.Envelope) error {
 	answer, items := p.t.inquiry.Load(), decodeConfirm(request.GetConfirm())
 	if answer == nil || len(items) != 1 {
-		return fmt.Errorf("%w: a follower's question about %d groups", ErrMalformed, len(items))
+		return fmt.Errorf("%w: read index request for %d groups", ErrMalformed, len(items))
 	}
 	if p.t.inquiries.Add(1) > inquiriesMax {
 		p.t.inquiries.Add(-1)

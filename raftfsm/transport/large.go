@@ -46,7 +46,7 @@ func (f *Facade) sendLarge(d *dialed, request *ostrakapb.Envelope) (*ostrakapb.E
 }
 
 // ErrLargeFull: too many large appends to a replica are under way.
-var ErrLargeFull = errors.New("transport: too many large entries are on their way to the replica")
+var ErrLargeFull = errors.New("transport: too many large entries in flight to the replica")
 
 // largeMax bounds the large appends to one replica, which hold memory until the disk has room for them. A leader has one under way, and a few that it has given up on.
 const largeMax = 4
@@ -68,7 +68,7 @@ func (t *Transport) appendLarge(p *peer, request *ostrakapb.Envelope, recv func(
 	}
 	entries := request.GetAppend().GetEntries()
 	if len(entries) != 1 {
-		return nil, fmt.Errorf("%w: %d entries where a large one is due", ErrMalformed, len(entries))
+		return nil, fmt.Errorf("%w: large append with %d entries, want 1", ErrMalformed, len(entries))
 	}
 	if entries[0].Data, err = t.gatherData(recv); err != nil {
 		return nil, err

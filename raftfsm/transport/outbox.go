@@ -14,7 +14,7 @@ import (
 
 var (
 	// ErrQueueFull: Config.QueueMessagesMax messages already wait for the peer.
-	ErrQueueFull = errors.New("transport: the queue to the node is full")
+	ErrQueueFull = errors.New("transport: send queue is full")
 	// ErrTooLarge: a message over MessageBytesMax. Sent, it would end the stream for all groups.
 	ErrTooLarge = errors.New("transport: message too large")
 )

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrSilent: nothing came from the peer for too long, not even an answer to an empty frame.
-var ErrSilent = errors.New("transport: the node has fallen silent")
+var ErrSilent = errors.New("transport: peer is not responding")
 
 // quietPulsesMax times Config.Pulse without a byte end a stream at the dialing end, at the next beat. A partition that swallows packets
 // is noticed by this, long before TCP gives up. Bytes count, not frames: while a huge entry crawls to the peer, all that

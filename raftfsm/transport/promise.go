@@ -26,7 +26,7 @@ import (
 //   - A replica that starts does not know what it promised before: it keeps Config.Withhold as if it had just promised.
 
 // ErrPromised: the replica has promised its leader to elect nobody yet.
-var ErrPromised = errors.New("transport: promised to elect nobody yet")
+var ErrPromised = errors.New("transport: cannot vote while the leader's lease may be valid")
 
 // votesHeldMax bounds the requests for votes of one replica that wait for a promise to be over. A candidate asks once in a term.
 const votesHeldMax = 8

@@ -23,7 +23,7 @@ const (
 )
 
 // ErrStalled: a snapshot stood still for Config.SnapshotProgressTimeout.
-var ErrStalled = errors.New("transport: the snapshot makes no progress")
+var ErrStalled = errors.New("transport: snapshot transfer stalled")
 
 // installTimeout bounds the time from a snapshot's last byte to the answer: it is written out and restored meanwhile.
 func (t *Transport) installTimeout(size int64) time.Duration {

@@ -21,7 +21,7 @@ var (
 	// ErrClosed: the Transport or the Facade was closed.
 	ErrClosed = errors.New("transport: closed")
 	// ErrTimeout: the deadline passed. Whether the peer took the request is not known.
-	ErrTimeout = errors.New("transport: no answer in time")
+	ErrTimeout = errors.New("transport: request timed out")
 	// ErrUnknownNode: the address book has no address for the node.
 	ErrUnknownNode = errors.New("transport: no address for the node")
 	// ErrAlreadyOpen: the group has a Facade already.
@@ -324,7 +324,7 @@ func receive[T any](t *Transport, atMost time.Duration, recv func() (T, error)) 
 	case r := <-arrived:
 		return r.message, r.err
 	case <-patience.C:
-		return none, fmt.Errorf("%w: no message", ErrTimeout)
+		return none, fmt.Errorf("%w: no message received", ErrTimeout)
 	case <-t.ctx.Done():
 		return none, ErrClosed
 	}
