@@ -327,6 +327,9 @@ type ShardStatus struct {
 	Bytes     uint64          `json:"bytes"`
 	// Alarm: in which slots replicas differed when they were last compared; empty: in none.
 	Alarm string `json:"alarm,omitempty"`
+	// ClockStepMs is an outage so long, by the nodes' clocks, that TTLs do not count it until Admin.AcceptClockStep is
+	// called; 0: there is none.
+	ClockStepMs int64 `json:"clock_step_ms,omitempty"`
 }
 
 // ReplicaStatus is one replica's state.
@@ -400,6 +403,8 @@ func shardStatusFromProto(p *ostrakapb.ShardStatus) ShardStatus {
 		Keys:      p.GetKeys(),
 		Bytes:     p.GetBytes(),
 		Alarm:     p.GetAlarm(),
+
+		ClockStepMs: p.GetClockStepMs(),
 	}
 	for _, r := range p.GetReplicas() {
 		s.Replicas = append(s.Replicas, ReplicaStatus{

@@ -21,6 +21,155 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ClockDecision int32
+
+const (
+	ClockDecision_CLOCK_DECISION_UNSPECIFIED ClockDecision = 0
+	// Take the step: every key whose deadline lies within it expires.
+	ClockDecision_CLOCK_DECISION_ACCEPT ClockDecision = 1
+	// Drop the step: keys keep the time they have left.
+	ClockDecision_CLOCK_DECISION_IGNORE ClockDecision = 2
+)
+
+// Enum value maps for ClockDecision.
+var (
+	ClockDecision_name = map[int32]string{
+		0: "CLOCK_DECISION_UNSPECIFIED",
+		1: "CLOCK_DECISION_ACCEPT",
+		2: "CLOCK_DECISION_IGNORE",
+	}
+	ClockDecision_value = map[string]int32{
+		"CLOCK_DECISION_UNSPECIFIED": 0,
+		"CLOCK_DECISION_ACCEPT":      1,
+		"CLOCK_DECISION_IGNORE":      2,
+	}
+)
+
+func (x ClockDecision) Enum() *ClockDecision {
+	p := new(ClockDecision)
+	*p = x
+	return p
+}
+
+func (x ClockDecision) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClockDecision) Descriptor() protoreflect.EnumDescriptor {
+	return file_ostraka_v1_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (ClockDecision) Type() protoreflect.EnumType {
+	return &file_ostraka_v1_admin_proto_enumTypes[0]
+}
+
+func (x ClockDecision) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClockDecision.Descriptor instead.
+func (ClockDecision) EnumDescriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+type DecideClockRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only for the shards that this node leads.
+	Local         bool          `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
+	Decision      ClockDecision `protobuf:"varint,2,opt,name=decision,proto3,enum=ostraka.v1.ClockDecision" json:"decision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecideClockRequest) Reset() {
+	*x = DecideClockRequest{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecideClockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecideClockRequest) ProtoMessage() {}
+
+func (x *DecideClockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecideClockRequest.ProtoReflect.Descriptor instead.
+func (*DecideClockRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *DecideClockRequest) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+func (x *DecideClockRequest) GetDecision() ClockDecision {
+	if x != nil {
+		return x.Decision
+	}
+	return ClockDecision_CLOCK_DECISION_UNSPECIFIED
+}
+
+type DecideClockResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shards that no longer wait because of this call. Those whose leader was not reached are left out.
+	Shards        []uint32 `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecideClockResponse) Reset() {
+	*x = DecideClockResponse{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecideClockResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecideClockResponse) ProtoMessage() {}
+
+func (x *DecideClockResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecideClockResponse.ProtoReflect.Descriptor instead.
+func (*DecideClockResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DecideClockResponse) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 type ConfigureRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Another node has passed it on to this one, as the meta group's leader.
@@ -33,7 +182,7 @@ type ConfigureRequest struct {
 
 func (x *ConfigureRequest) Reset() {
 	*x = ConfigureRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -45,7 +194,7 @@ func (x *ConfigureRequest) String() string {
 func (*ConfigureRequest) ProtoMessage() {}
 
 func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -58,7 +207,7 @@ func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureRequest.ProtoReflect.Descriptor instead.
 func (*ConfigureRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ConfigureRequest) GetForwarded() bool {
@@ -85,7 +234,7 @@ type ConfigureResponse struct {
 
 func (x *ConfigureResponse) Reset() {
 	*x = ConfigureResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +246,7 @@ func (x *ConfigureResponse) String() string {
 func (*ConfigureResponse) ProtoMessage() {}
 
 func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +259,7 @@ func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureResponse.ProtoReflect.Descriptor instead.
 func (*ConfigureResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ConfigureResponse) GetEviction() string {
@@ -130,7 +279,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +291,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +304,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UpgradeRequest) GetForwarded() bool {
@@ -176,7 +325,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -188,7 +337,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -201,7 +350,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *UpgradeResponse) GetBefore() uint32 {
@@ -232,7 +381,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -244,7 +393,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -257,7 +406,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UsageRequest) GetLocal() bool {
@@ -299,7 +448,7 @@ type SlotUsage struct {
 
 func (x *SlotUsage) Reset() {
 	*x = SlotUsage{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -311,7 +460,7 @@ func (x *SlotUsage) String() string {
 func (*SlotUsage) ProtoMessage() {}
 
 func (x *SlotUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -324,7 +473,7 @@ func (x *SlotUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotUsage.ProtoReflect.Descriptor instead.
 func (*SlotUsage) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SlotUsage) GetShard() uint32 {
@@ -391,7 +540,7 @@ type HotKey struct {
 
 func (x *HotKey) Reset() {
 	*x = HotKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -403,7 +552,7 @@ func (x *HotKey) String() string {
 func (*HotKey) ProtoMessage() {}
 
 func (x *HotKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -416,7 +565,7 @@ func (x *HotKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotKey.ProtoReflect.Descriptor instead.
 func (*HotKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HotKey) GetShard() uint32 {
@@ -474,7 +623,7 @@ type LargeKey struct {
 
 func (x *LargeKey) Reset() {
 	*x = LargeKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +635,7 @@ func (x *LargeKey) String() string {
 func (*LargeKey) ProtoMessage() {}
 
 func (x *LargeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +648,7 @@ func (x *LargeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LargeKey.ProtoReflect.Descriptor instead.
 func (*LargeKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LargeKey) GetShard() uint32 {
@@ -544,7 +693,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +705,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +718,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UsageResponse) GetSlots() []*SlotUsage {
@@ -613,7 +762,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -625,7 +774,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -638,7 +787,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VerifyRequest) GetShard() uint32 {
@@ -681,7 +830,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -693,7 +842,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -706,7 +855,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VerifyResponse) GetFrom() uint32 {
@@ -784,7 +933,7 @@ type VerifiedReplica struct {
 
 func (x *VerifiedReplica) Reset() {
 	*x = VerifiedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +945,7 @@ func (x *VerifiedReplica) String() string {
 func (*VerifiedReplica) ProtoMessage() {}
 
 func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +958,7 @@ func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifiedReplica.ProtoReflect.Descriptor instead.
 func (*VerifiedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VerifiedReplica) GetReplica() uint64 {
@@ -849,7 +998,7 @@ type SlotDifference struct {
 
 func (x *SlotDifference) Reset() {
 	*x = SlotDifference{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +1010,7 @@ func (x *SlotDifference) String() string {
 func (*SlotDifference) ProtoMessage() {}
 
 func (x *SlotDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +1023,7 @@ func (x *SlotDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotDifference.ProtoReflect.Descriptor instead.
 func (*SlotDifference) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SlotDifference) GetSlot() uint32 {
@@ -923,7 +1072,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1084,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1097,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodeSpec) GetId() string {
@@ -985,7 +1134,7 @@ type BootstrapRequest struct {
 
 func (x *BootstrapRequest) Reset() {
 	*x = BootstrapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1146,7 @@ func (x *BootstrapRequest) String() string {
 func (*BootstrapRequest) ProtoMessage() {}
 
 func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1159,7 @@ func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapRequest.ProtoReflect.Descriptor instead.
 func (*BootstrapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BootstrapRequest) GetNodes() []*NodeSpec {
@@ -1049,7 +1198,7 @@ type BootstrapResponse struct {
 
 func (x *BootstrapResponse) Reset() {
 	*x = BootstrapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1210,7 @@ func (x *BootstrapResponse) String() string {
 func (*BootstrapResponse) ProtoMessage() {}
 
 func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1223,7 @@ func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapResponse.ProtoReflect.Descriptor instead.
 func (*BootstrapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BootstrapResponse) GetClusterId() string {
@@ -1122,7 +1271,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1283,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1296,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StatusRequest) GetLocal() bool {
@@ -1187,7 +1336,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1348,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1361,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeStatus) GetId() string {
@@ -1337,7 +1486,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1349,7 +1498,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1362,7 +1511,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplicaStatus) GetShard() uint32 {
@@ -1469,14 +1618,17 @@ type ShardStatus struct {
 	Bytes     uint64           `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Replicas  []*ReplicaStatus `protobuf:"bytes,9,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// In which slots replicas differed when they were last compared, as the leader says; empty: in none.
-	Alarm         string `protobuf:"bytes,10,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Alarm string `protobuf:"bytes,10,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	// By the clocks the shard had no leader for this long, which is beyond --clock-step-max. TTLs do not count that time
+	// until DecideClock is called. 0: nothing waits.
+	ClockStepMs   int64 `protobuf:"varint,11,opt,name=clock_step_ms,json=clockStepMs,proto3" json:"clock_step_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1640,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1653,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1574,6 +1726,13 @@ func (x *ShardStatus) GetAlarm() string {
 	return ""
 }
 
+func (x *ShardStatus) GetClockStepMs() int64 {
+	if x != nil {
+		return x.ClockStepMs
+	}
+	return 0
+}
+
 type StatusResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId   string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1590,7 +1749,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1761,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1774,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -1677,7 +1836,7 @@ type MapRequest struct {
 
 func (x *MapRequest) Reset() {
 	*x = MapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1689,7 +1848,7 @@ func (x *MapRequest) String() string {
 func (*MapRequest) ProtoMessage() {}
 
 func (x *MapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1702,7 +1861,7 @@ func (x *MapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRequest.ProtoReflect.Descriptor instead.
 func (*MapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MapRequest) GetKnownEpoch() uint64 {
@@ -1723,7 +1882,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1894,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1907,7 @@ func (x *SlotRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
 func (*SlotRange) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SlotRange) GetFrom() uint32 {
@@ -1776,7 +1935,7 @@ type MapReplica struct {
 
 func (x *MapReplica) Reset() {
 	*x = MapReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +1947,7 @@ func (x *MapReplica) String() string {
 func (*MapReplica) ProtoMessage() {}
 
 func (x *MapReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +1960,7 @@ func (x *MapReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapReplica.ProtoReflect.Descriptor instead.
 func (*MapReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MapReplica) GetId() uint64 {
@@ -1837,7 +1996,7 @@ type MapShard struct {
 
 func (x *MapShard) Reset() {
 	*x = MapShard{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +2008,7 @@ func (x *MapShard) String() string {
 func (*MapShard) ProtoMessage() {}
 
 func (x *MapShard) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2021,7 @@ func (x *MapShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapShard.ProtoReflect.Descriptor instead.
 func (*MapShard) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MapShard) GetId() uint32 {
@@ -1906,7 +2065,7 @@ type MapNode struct {
 
 func (x *MapNode) Reset() {
 	*x = MapNode{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2077,7 @@ func (x *MapNode) String() string {
 func (*MapNode) ProtoMessage() {}
 
 func (x *MapNode) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2090,7 @@ func (x *MapNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapNode.ProtoReflect.Descriptor instead.
 func (*MapNode) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MapNode) GetId() string {
@@ -1981,7 +2140,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2152,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2165,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Map) GetFormat() uint32 {
@@ -2050,7 +2209,7 @@ type LeaderHint struct {
 
 func (x *LeaderHint) Reset() {
 	*x = LeaderHint{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2062,7 +2221,7 @@ func (x *LeaderHint) String() string {
 func (*LeaderHint) ProtoMessage() {}
 
 func (x *LeaderHint) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2075,7 +2234,7 @@ func (x *LeaderHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderHint.ProtoReflect.Descriptor instead.
 func (*LeaderHint) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaderHint) GetShard() uint32 {
@@ -2116,7 +2275,7 @@ type MapResponse struct {
 
 func (x *MapResponse) Reset() {
 	*x = MapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2287,7 @@ func (x *MapResponse) String() string {
 func (*MapResponse) ProtoMessage() {}
 
 func (x *MapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2300,7 @@ func (x *MapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapResponse.ProtoReflect.Descriptor instead.
 func (*MapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MapResponse) GetClusterId() string {
@@ -2199,7 +2358,7 @@ type ReplaceRequest struct {
 
 func (x *ReplaceRequest) Reset() {
 	*x = ReplaceRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2370,7 @@ func (x *ReplaceRequest) String() string {
 func (*ReplaceRequest) ProtoMessage() {}
 
 func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2383,7 @@ func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReplaceRequest) GetNode() string {
@@ -2261,7 +2420,7 @@ type ReplacedReplica struct {
 
 func (x *ReplacedReplica) Reset() {
 	*x = ReplacedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2432,7 @@ func (x *ReplacedReplica) String() string {
 func (*ReplacedReplica) ProtoMessage() {}
 
 func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2445,7 @@ func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacedReplica.ProtoReflect.Descriptor instead.
 func (*ReplacedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReplacedReplica) GetShard() uint32 {
@@ -2319,7 +2478,7 @@ type ReplaceResponse struct {
 
 func (x *ReplaceResponse) Reset() {
 	*x = ReplaceResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2490,7 @@ func (x *ReplaceResponse) String() string {
 func (*ReplaceResponse) ProtoMessage() {}
 
 func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2503,7 @@ func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReplaceResponse) GetReplaced() []*ReplacedReplica {
@@ -2359,7 +2518,12 @@ var File_ostraka_v1_admin_proto protoreflect.FileDescriptor
 const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ostraka/v1/admin.proto\x12\n" +
-	"ostraka.v1\"L\n" +
+	"ostraka.v1\"a\n" +
+	"\x12DecideClockRequest\x12\x14\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\x125\n" +
+	"\bdecision\x18\x02 \x01(\x0e2\x19.ostraka.v1.ClockDecisionR\bdecision\"-\n" +
+	"\x13DecideClockResponse\x12\x16\n" +
+	"\x06shards\x18\x01 \x03(\rR\x06shards\"L\n" +
 	"\x10ConfigureRequest\x12\x1c\n" +
 	"\tforwarded\x18\x01 \x01(\bR\tforwarded\x12\x1a\n" +
 	"\beviction\x18\x02 \x01(\tR\beviction\"/\n" +
@@ -2473,7 +2637,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	" \x01(\x04R\bchecksum\x12\x14\n" +
 	"\x05voter\x18\v \x01(\bR\x05voter\x12%\n" +
 	"\x0esnapshot_index\x18\f \x01(\x04R\rsnapshotIndex\x12\x14\n" +
-	"\x05state\x18\r \x01(\tR\x05state\"\x8c\x02\n" +
+	"\x05state\x18\r \x01(\tR\x05state\"\xb0\x02\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x12\x16\n" +
@@ -2485,7 +2649,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x05bytes\x18\b \x01(\x04R\x05bytes\x125\n" +
 	"\breplicas\x18\t \x03(\v2\x19.ostraka.v1.ReplicaStatusR\breplicas\x12\x14\n" +
 	"\x05alarm\x18\n" +
-	" \x01(\tR\x05alarm\"\x84\x02\n" +
+	" \x01(\tR\x05alarm\x12\"\n" +
+	"\rclock_step_ms\x18\v \x01(\x03R\vclockStepMs\"\x84\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -2547,7 +2712,11 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x03old\x18\x02 \x01(\x04R\x03old\x12\x14\n" +
 	"\x05fresh\x18\x03 \x01(\x04R\x05fresh\"J\n" +
 	"\x0fReplaceResponse\x127\n" +
-	"\breplaced\x18\x01 \x03(\v2\x1b.ostraka.v1.ReplacedReplicaR\breplaced2\x9b\x04\n" +
+	"\breplaced\x18\x01 \x03(\v2\x1b.ostraka.v1.ReplacedReplicaR\breplaced*e\n" +
+	"\rClockDecision\x12\x1e\n" +
+	"\x1aCLOCK_DECISION_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15CLOCK_DECISION_ACCEPT\x10\x01\x12\x19\n" +
+	"\x15CLOCK_DECISION_IGNORE\x10\x022\xeb\x04\n" +
 	"\x05Admin\x12H\n" +
 	"\tBootstrap\x12\x1c.ostraka.v1.BootstrapRequest\x1a\x1d.ostraka.v1.BootstrapResponse\x12?\n" +
 	"\x06Status\x12\x19.ostraka.v1.StatusRequest\x1a\x1a.ostraka.v1.StatusResponse\x126\n" +
@@ -2556,7 +2725,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06Verify\x12\x19.ostraka.v1.VerifyRequest\x1a\x1a.ostraka.v1.VerifyResponse\x12<\n" +
 	"\x05Usage\x12\x18.ostraka.v1.UsageRequest\x1a\x19.ostraka.v1.UsageResponse\x12B\n" +
 	"\aUpgrade\x12\x1a.ostraka.v1.UpgradeRequest\x1a\x1b.ostraka.v1.UpgradeResponse\x12H\n" +
-	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse\x12N\n" +
+	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_admin_proto_rawDescOnce sync.Once
@@ -2570,79 +2740,86 @@ func file_ostraka_v1_admin_proto_rawDescGZIP() []byte {
 	return file_ostraka_v1_admin_proto_rawDescData
 }
 
-var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_ostraka_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_ostraka_v1_admin_proto_goTypes = []any{
-	(*ConfigureRequest)(nil),  // 0: ostraka.v1.ConfigureRequest
-	(*ConfigureResponse)(nil), // 1: ostraka.v1.ConfigureResponse
-	(*UpgradeRequest)(nil),    // 2: ostraka.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),   // 3: ostraka.v1.UpgradeResponse
-	(*UsageRequest)(nil),      // 4: ostraka.v1.UsageRequest
-	(*SlotUsage)(nil),         // 5: ostraka.v1.SlotUsage
-	(*HotKey)(nil),            // 6: ostraka.v1.HotKey
-	(*LargeKey)(nil),          // 7: ostraka.v1.LargeKey
-	(*UsageResponse)(nil),     // 8: ostraka.v1.UsageResponse
-	(*VerifyRequest)(nil),     // 9: ostraka.v1.VerifyRequest
-	(*VerifyResponse)(nil),    // 10: ostraka.v1.VerifyResponse
-	(*VerifiedReplica)(nil),   // 11: ostraka.v1.VerifiedReplica
-	(*SlotDifference)(nil),    // 12: ostraka.v1.SlotDifference
-	(*NodeSpec)(nil),          // 13: ostraka.v1.NodeSpec
-	(*BootstrapRequest)(nil),  // 14: ostraka.v1.BootstrapRequest
-	(*BootstrapResponse)(nil), // 15: ostraka.v1.BootstrapResponse
-	(*StatusRequest)(nil),     // 16: ostraka.v1.StatusRequest
-	(*NodeStatus)(nil),        // 17: ostraka.v1.NodeStatus
-	(*ReplicaStatus)(nil),     // 18: ostraka.v1.ReplicaStatus
-	(*ShardStatus)(nil),       // 19: ostraka.v1.ShardStatus
-	(*StatusResponse)(nil),    // 20: ostraka.v1.StatusResponse
-	(*MapRequest)(nil),        // 21: ostraka.v1.MapRequest
-	(*SlotRange)(nil),         // 22: ostraka.v1.SlotRange
-	(*MapReplica)(nil),        // 23: ostraka.v1.MapReplica
-	(*MapShard)(nil),          // 24: ostraka.v1.MapShard
-	(*MapNode)(nil),           // 25: ostraka.v1.MapNode
-	(*Map)(nil),               // 26: ostraka.v1.Map
-	(*LeaderHint)(nil),        // 27: ostraka.v1.LeaderHint
-	(*MapResponse)(nil),       // 28: ostraka.v1.MapResponse
-	(*ReplaceRequest)(nil),    // 29: ostraka.v1.ReplaceRequest
-	(*ReplacedReplica)(nil),   // 30: ostraka.v1.ReplacedReplica
-	(*ReplaceResponse)(nil),   // 31: ostraka.v1.ReplaceResponse
+	(ClockDecision)(0),          // 0: ostraka.v1.ClockDecision
+	(*DecideClockRequest)(nil),  // 1: ostraka.v1.DecideClockRequest
+	(*DecideClockResponse)(nil), // 2: ostraka.v1.DecideClockResponse
+	(*ConfigureRequest)(nil),    // 3: ostraka.v1.ConfigureRequest
+	(*ConfigureResponse)(nil),   // 4: ostraka.v1.ConfigureResponse
+	(*UpgradeRequest)(nil),      // 5: ostraka.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),     // 6: ostraka.v1.UpgradeResponse
+	(*UsageRequest)(nil),        // 7: ostraka.v1.UsageRequest
+	(*SlotUsage)(nil),           // 8: ostraka.v1.SlotUsage
+	(*HotKey)(nil),              // 9: ostraka.v1.HotKey
+	(*LargeKey)(nil),            // 10: ostraka.v1.LargeKey
+	(*UsageResponse)(nil),       // 11: ostraka.v1.UsageResponse
+	(*VerifyRequest)(nil),       // 12: ostraka.v1.VerifyRequest
+	(*VerifyResponse)(nil),      // 13: ostraka.v1.VerifyResponse
+	(*VerifiedReplica)(nil),     // 14: ostraka.v1.VerifiedReplica
+	(*SlotDifference)(nil),      // 15: ostraka.v1.SlotDifference
+	(*NodeSpec)(nil),            // 16: ostraka.v1.NodeSpec
+	(*BootstrapRequest)(nil),    // 17: ostraka.v1.BootstrapRequest
+	(*BootstrapResponse)(nil),   // 18: ostraka.v1.BootstrapResponse
+	(*StatusRequest)(nil),       // 19: ostraka.v1.StatusRequest
+	(*NodeStatus)(nil),          // 20: ostraka.v1.NodeStatus
+	(*ReplicaStatus)(nil),       // 21: ostraka.v1.ReplicaStatus
+	(*ShardStatus)(nil),         // 22: ostraka.v1.ShardStatus
+	(*StatusResponse)(nil),      // 23: ostraka.v1.StatusResponse
+	(*MapRequest)(nil),          // 24: ostraka.v1.MapRequest
+	(*SlotRange)(nil),           // 25: ostraka.v1.SlotRange
+	(*MapReplica)(nil),          // 26: ostraka.v1.MapReplica
+	(*MapShard)(nil),            // 27: ostraka.v1.MapShard
+	(*MapNode)(nil),             // 28: ostraka.v1.MapNode
+	(*Map)(nil),                 // 29: ostraka.v1.Map
+	(*LeaderHint)(nil),          // 30: ostraka.v1.LeaderHint
+	(*MapResponse)(nil),         // 31: ostraka.v1.MapResponse
+	(*ReplaceRequest)(nil),      // 32: ostraka.v1.ReplaceRequest
+	(*ReplacedReplica)(nil),     // 33: ostraka.v1.ReplacedReplica
+	(*ReplaceResponse)(nil),     // 34: ostraka.v1.ReplaceResponse
 }
 var file_ostraka_v1_admin_proto_depIdxs = []int32{
-	5,  // 0: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
-	6,  // 1: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
-	7,  // 2: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
-	11, // 3: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
-	12, // 4: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
-	13, // 5: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
-	18, // 6: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
-	17, // 7: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
-	19, // 8: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
-	22, // 9: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
-	23, // 10: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
-	25, // 11: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
-	24, // 12: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
-	26, // 13: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
-	27, // 14: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
-	30, // 15: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
-	14, // 16: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
-	16, // 17: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
-	21, // 18: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
-	29, // 19: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
-	9,  // 20: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
-	4,  // 21: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
-	2,  // 22: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
-	0,  // 23: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	15, // 24: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
-	20, // 25: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
-	28, // 26: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
-	31, // 27: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
-	10, // 28: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
-	8,  // 29: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
-	3,  // 30: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
-	1,  // 31: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	24, // [24:32] is the sub-list for method output_type
-	16, // [16:24] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	0,  // 0: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
+	8,  // 1: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
+	9,  // 2: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
+	10, // 3: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
+	14, // 4: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
+	15, // 5: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
+	16, // 6: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
+	21, // 7: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
+	20, // 8: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
+	22, // 9: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
+	25, // 10: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
+	26, // 11: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
+	28, // 12: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
+	27, // 13: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
+	29, // 14: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
+	30, // 15: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
+	33, // 16: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
+	17, // 17: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
+	19, // 18: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
+	24, // 19: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
+	32, // 20: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
+	12, // 21: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
+	7,  // 22: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
+	5,  // 23: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
+	3,  // 24: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
+	1,  // 25: ostraka.v1.Admin.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	18, // 26: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
+	23, // 27: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
+	31, // 28: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
+	34, // 29: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
+	13, // 30: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
+	11, // 31: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
+	6,  // 32: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
+	4,  // 33: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
+	2,  // 34: ostraka.v1.Admin.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	26, // [26:35] is the sub-list for method output_type
+	17, // [17:26] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_admin_proto_init() }
@@ -2650,19 +2827,20 @@ func file_ostraka_v1_admin_proto_init() {
 	if File_ostraka_v1_admin_proto != nil {
 		return
 	}
-	file_ostraka_v1_admin_proto_msgTypes[29].OneofWrappers = []any{}
+	file_ostraka_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_admin_proto_rawDesc), len(file_ostraka_v1_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   32,
+			NumEnums:      1,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_ostraka_v1_admin_proto_goTypes,
 		DependencyIndexes: file_ostraka_v1_admin_proto_depIdxs,
+		EnumInfos:         file_ostraka_v1_admin_proto_enumTypes,
 		MessageInfos:      file_ostraka_v1_admin_proto_msgTypes,
 	}.Build()
 	File_ostraka_v1_admin_proto = out.File

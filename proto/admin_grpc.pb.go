@@ -19,14 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_Bootstrap_FullMethodName = "/ostraka.v1.Admin/Bootstrap"
-	Admin_Status_FullMethodName    = "/ostraka.v1.Admin/Status"
-	Admin_Map_FullMethodName       = "/ostraka.v1.Admin/Map"
-	Admin_Replace_FullMethodName   = "/ostraka.v1.Admin/Replace"
-	Admin_Verify_FullMethodName    = "/ostraka.v1.Admin/Verify"
-	Admin_Usage_FullMethodName     = "/ostraka.v1.Admin/Usage"
-	Admin_Upgrade_FullMethodName   = "/ostraka.v1.Admin/Upgrade"
-	Admin_Configure_FullMethodName = "/ostraka.v1.Admin/Configure"
+	Admin_Bootstrap_FullMethodName   = "/ostraka.v1.Admin/Bootstrap"
+	Admin_Status_FullMethodName      = "/ostraka.v1.Admin/Status"
+	Admin_Map_FullMethodName         = "/ostraka.v1.Admin/Map"
+	Admin_Replace_FullMethodName     = "/ostraka.v1.Admin/Replace"
+	Admin_Verify_FullMethodName      = "/ostraka.v1.Admin/Verify"
+	Admin_Usage_FullMethodName       = "/ostraka.v1.Admin/Usage"
+	Admin_Upgrade_FullMethodName     = "/ostraka.v1.Admin/Upgrade"
+	Admin_Configure_FullMethodName   = "/ostraka.v1.Admin/Configure"
+	Admin_DecideClock_FullMethodName = "/ostraka.v1.Admin/DecideClock"
 )
 
 // AdminClient is the client API for Admin service.
@@ -54,6 +55,8 @@ type AdminClient interface {
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 	// Configure changes settings of the whole cluster, which every node goes by within seconds.
 	Configure(ctx context.Context, in *ConfigureRequest, opts ...grpc.CallOption) (*ConfigureResponse, error)
+	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
+	DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error)
 }
 
 type adminClient struct {
@@ -144,6 +147,16 @@ func (c *adminClient) Configure(ctx context.Context, in *ConfigureRequest, opts 
 	return out, nil
 }
 
+func (c *adminClient) DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DecideClockResponse)
+	err := c.cc.Invoke(ctx, Admin_DecideClock_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -169,6 +182,8 @@ type AdminServer interface {
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	// Configure changes settings of the whole cluster, which every node goes by within seconds.
 	Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error)
+	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
+	DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -202,6 +217,9 @@ func (UnimplementedAdminServer) Upgrade(context.Context, *UpgradeRequest) (*Upgr
 }
 func (UnimplementedAdminServer) Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Configure not implemented")
+}
+func (UnimplementedAdminServer) DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DecideClock not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -368,6 +386,24 @@ func _Admin_Configure_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_DecideClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DecideClockRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).DecideClock(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_DecideClock_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).DecideClock(ctx, req.(*DecideClockRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -406,6 +442,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Configure",
 			Handler:    _Admin_Configure_Handler,
+		},
+		{
+			MethodName: "DecideClock",
+			Handler:    _Admin_DecideClock_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

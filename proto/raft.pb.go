@@ -2195,7 +2195,9 @@ type ReadConfirmReply struct {
 	SameTerm []bool `protobuf:"varint,1,rep,packed,name=same_term,json=sameTerm,proto3" json:"same_term,omitempty"`
 	// To a follower's question: a log index up to which the leader has applied, and which covers every write that was acknowledged
 	// before the question came.
-	Applied       uint64 `protobuf:"varint,10,opt,name=applied,proto3" json:"applied,omitempty"`
+	Applied uint64 `protobuf:"varint,10,opt,name=applied,proto3" json:"applied,omitempty"`
+	// To a ReadConfirm without groups: the node's wall clock in Unix milliseconds.
+	WallMs        *int64 `protobuf:"varint,11,opt,name=wall_ms,json=wallMs,proto3,oneof" json:"wall_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2240,6 +2242,13 @@ func (x *ReadConfirmReply) GetSameTerm() []bool {
 func (x *ReadConfirmReply) GetApplied() uint64 {
 	if x != nil {
 		return x.Applied
+	}
+	return 0
+}
+
+func (x *ReadConfirmReply) GetWallMs() int64 {
+	if x != nil && x.WallMs != nil {
+		return *x.WallMs
 	}
 	return 0
 }
@@ -2423,11 +2432,14 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\x10ReadConfirmGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"I\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"s\n" +
 	"\x10ReadConfirmReply\x12\x1b\n" +
 	"\tsame_term\x18\x01 \x03(\bR\bsameTerm\x12\x18\n" +
 	"\aapplied\x18\n" +
-	" \x01(\x04R\aapplied*m\n" +
+	" \x01(\x04R\aapplied\x12\x1c\n" +
+	"\awall_ms\x18\v \x01(\x03H\x00R\x06wallMs\x88\x01\x01B\n" +
+	"\n" +
+	"\b_wall_ms*m\n" +
 	"\tNodePhase\x12\x1a\n" +
 	"\x16NODE_PHASE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_PHASE_BLANK\x10\x01\x12\x17\n" +
@@ -2572,6 +2584,7 @@ func file_ostraka_v1_raft_proto_init() {
 		(*Envelope_Confirm)(nil),
 		(*Envelope_ConfirmReply)(nil),
 	}
+	file_ostraka_v1_raft_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -7,7 +7,7 @@ import "time"
 type Clock interface {
 	// Monotonic is the time since an arbitrary moment. It never goes back, whatever the wall clock does.
 	Monotonic() time.Duration
-	// WallMilli is Unix time in milliseconds. It is read once in a shard's life, when its first entry is made.
+	// WallMilli is Unix time in milliseconds. It may jump; shardtime.go says how it is used.
 	WallMilli() int64
 }
 

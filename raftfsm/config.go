@@ -31,6 +31,12 @@ type Config struct {
 	// Timing.Election later than else.
 	LeaseReads bool
 
+	// FormatLevel returns the cluster's format level as far as the node knows it. Default: always 0, unknown.
+	FormatLevel func() uint32
+	// ClockStepMax is the longest time without a leader that a shard counts against TTLs by itself. A longer one may
+	// be a wrong clock, and waits for Host.DecideClock. Default DefaultClockStepMax.
+	ClockStepMax time.Duration
+
 	Timing    Timing
 	Proposer  ProposerConfig
 	Snapshots SnapshotConfig
@@ -57,6 +63,9 @@ type Timing struct {
 }
 
 const defaultElection = time.Second
+
+// DefaultClockStepMax is the default of Config.ClockStepMax.
+const DefaultClockStepMax = 7 * 24 * time.Hour
 
 // HeartbeatEvery is for transport.Config: twice within Election, with a tenth of it to spare. raft's own pauses are up to 0.2 × Election.
 func (t Timing) HeartbeatEvery() time.Duration { return cmp.Or(t.Election, defaultElection) * 45 / 100 }
@@ -151,6 +160,10 @@ func (c *Config) withDefaults() (Config, error) {
 	d.Verify.KeysMax = cmp.Or(d.Verify.KeysMax, 1<<16)
 	d.Verify.BytesMax = cmp.Or(d.Verify.BytesMax, 32<<20)
 	d.Verify.SlotsMax = cmp.Or(d.Verify.SlotsMax, 2048)
+	d.ClockStepMax = cmp.Or(d.ClockStepMax, DefaultClockStepMax)
+	if d.FormatLevel == nil {
+		d.FormatLevel = func() uint32 { return 0 }
+	}
 	if d.Clock == nil {
 		d.Clock = NewSystemClock()
 	}
@@ -165,6 +178,8 @@ func (c *Config) withDefaults() (Config, error) {
 		return d, fmt.Errorf("raftfsm: Reaping.Share %d is not within [1, 100], or KeysMax %d is none", d.Reaping.Share, d.Reaping.KeysMax)
 	case min(d.Verify.Share, d.Verify.ShareAsked) < 1 || max(d.Verify.Share, d.Verify.ShareAsked) > 100:
 		return d, fmt.Errorf("raftfsm: Verify.Share %d and ShareAsked %d are not within [1, 100]", d.Verify.Share, d.Verify.ShareAsked)
+	case d.ClockStepMax < 0:
+		return d, fmt.Errorf("raftfsm: ClockStepMax %s is negative", d.ClockStepMax)
 	case d.Timing.LeaderLease > d.Timing.Election:
 		return d, fmt.Errorf("raftfsm: Timing.LeaderLease %s is over Timing.Election %s", d.Timing.LeaderLease, d.Timing.Election)
 	}

@@ -13,8 +13,8 @@ import (
 //
 //	[format, kind, time, payload…]
 //
-//	format  1, 2 for ops with sessions, or 3
-//	kind    entryOps | entryOwn | entryTick | entryReap
+//	format  1, 2 for ops with sessions, 3, or 4 for a clock entry
+//	kind    entryOps | entryOwn | entryTick | entryReap | entryClock
 //	time    shard time in milliseconds, stamped by the leader, never below an earlier entry's
 //
 //	ops     [op, op, …]         op = [kind, flags, client, request, lowest, attempt, key, value, old, delta, ttl,
@@ -22,6 +22,7 @@ import (
 //	own     [[from, to], …]     the slots a shard is born with, [from, to)
 //	tick    nothing             moves shard time on
 //	reap    slot, cutoff, limit removes expired keys; of limit 0 it is a mark for an audit of the slots [slot, cutoff): audit.go
+//	clock   offset              moves shard time on, and sets its offset to the wall clock: shardtime.go
 //
 // In format 2, which nobody writes below format level 2:
 //
@@ -41,13 +42,15 @@ import (
 //	                            comparison = [condition, key, version, value]
 //
 // In place of old, which an attach (9) has no use for, it has its lease. The second form is a batch: if, then, else, with ops of the first
-// form. Until a build with level 3 is released, ops may get further fields at their end without another format; only ops that use them need
-// have them. Bits 2 and 3 of flags are free.
+// form. Bits 2 and 3 of flags are free.
 //
-// An entry of a higher format or another kind stops the replica (design.md "Formats live long"), and so does an op with a number of
+// An entry of a higher format or another kind stops the replica, and so does an op with a number of
 // fields that it doesn't know.
 const (
-	entryFormat = 3
+	// entryWall is the format of clock entries, the highest.
+	entryWall = 4
+	// entryFull is the format of ops with batches or leases.
+	entryFull = 3
 	// entryOnce is the format of ops with sessions, entryPlain that of all other entries.
 	entryOnce  = 2
 	entryPlain = 1
@@ -56,11 +59,23 @@ const (
 type entryKind uint8
 
 const (
-	entryOps  entryKind = 1
-	entryOwn  entryKind = 2
-	entryTick entryKind = 3
-	entryReap entryKind = 4
+	entryOps   entryKind = 1
+	entryOwn   entryKind = 2
+	entryTick  entryKind = 3
+	entryReap  entryKind = 4
+	entryClock entryKind = 5
 )
+
+// hasFormat reports whether entries of the kind exist in a format.
+func (k entryKind) hasFormat(format uint64) bool {
+	switch k {
+	case entryOps:
+		return entryPlain <= format && format <= entryFull
+	case entryClock:
+		return format == entryWall
+	}
+	return format == entryPlain
+}
 
 // Session identifies a write to those who must recognise its retry. A zero ClientID or Born means no session: the write is
 // applied each time that it comes.
@@ -104,6 +119,7 @@ type entry struct {
 	Slot     uint16
 	Cutoff   store.Time
 	Limit    int
+	Offset   store.Time
 }
 
 const (
@@ -181,6 +197,9 @@ func (e *entryEncoder) encode(ent *entry) ([]byte, error) {
 		e.buf = appendUint(e.buf, uint64(ent.Slot))
 		e.buf = appendInt(e.buf, int64(ent.Cutoff))
 		e.buf = appendInt(e.buf, int64(ent.Limit))
+	case entryClock:
+		e.begin(entryWall, ent.Kind, ent.Time, 1)
+		e.buf = appendInt(e.buf, int64(ent.Offset))
 	default:
 		return nil, fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
 	}
@@ -264,7 +283,7 @@ func (e *entryEncoder) headOps(at store.Time, ops int) {
 	} else {
 		format := uint64(entryOnce)
 		if e.full {
-			format = entryFormat
+			format = entryFull
 		}
 		e.begin(format, entryOps, at, 2)
 		e.buf = appendArray(e.buf, len(e.sessions))
@@ -358,8 +377,8 @@ func (ent *entry) decode(data []byte) error {
 	fields := r.array(16)
 	format := r.uint()
 	*ent = entry{Kind: entryKind(r.uintMax(255)), Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
-	if r.err == nil && format != entryPlain && (format < entryOnce || format > entryFormat || ent.Kind != entryOps) {
-		return fmt.Errorf("%w: format %d of kind %d, this build reads up to %d", ErrUnknownEntry, format, ent.Kind, entryFormat)
+	if r.err == nil && !ent.Kind.hasFormat(format) {
+		return fmt.Errorf("%w: format %d of kind %d, this build reads up to %d", ErrUnknownEntry, format, ent.Kind, entryWall)
 	}
 	ent.Time = store.Time(r.int())
 	want := 3
@@ -395,6 +414,9 @@ func (ent *entry) decode(data []byte) error {
 		ent.Slot = uint16(r.uintMax(store.SlotCount - 1))
 		ent.Cutoff = store.Time(r.int())
 		ent.Limit = int(r.uintMax(1 << 20))
+	case entryClock:
+		want = 4
+		ent.Offset = store.Time(r.int())
 	default:
 		return fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
 	}

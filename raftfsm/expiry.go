@@ -86,7 +86,7 @@ func (s *scheduler) groupsDue() (due []*Group) {
 		if _, err := l.leading(); err != nil {
 			continue
 		}
-		if first, any := m.store.Load().NextExpiry(); any && first <= m.now() {
+		if first, any := m.store.Load().NextExpiry(); any && first <= l.now() {
 			due = append(due, g)
 		}
 	}
@@ -127,7 +127,7 @@ func (s *scheduler) reapGroup(g *Group) reaped {
 
 // reapDue removes at most limit expired keys of each of at most so many slots, all at once.
 func (l *life) reapDue(ctx context.Context, m *shardMachine, slots, limit int) (sum reaped) {
-	now := m.now()
+	now := l.now()
 	due := m.store.Load().DueSlots(now, slots)
 	results := make([]reaped, len(due))
 	var running sync.WaitGroup

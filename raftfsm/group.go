@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
@@ -63,8 +62,7 @@ func newGroup(h *Host, spec GroupSpec) *Group {
 			}
 			return m
 		},
-		stamp: func(m machine) store.Time { return m.(*shardMachine).now() },
-		ready: g.own,
+		ready: g.prepare,
 	}
 	return g
 }
@@ -88,13 +86,16 @@ func (g *Group) NoteUse(keys [][]byte) {
 	}
 }
 
-// own gives a newborn shard its slots: a leader that finds none logs those of the spec.
-func (g *Group) own(ctx context.Context, l *life) error {
+// prepare starts a new leader's clock. In a new shard, which has no slots yet, it also logs those of the spec.
+func (g *Group) prepare(ctx context.Context, l *life, lead *leadTerm) error {
+	if err := g.startClock(ctx, l, lead); err != nil {
+		return err
+	}
 	m := l.fsm.machine.(*shardMachine)
 	if len(g.spec.Ranges) == 0 || len(m.store.Load().OwnedSlots()) > 0 {
 		return nil
 	}
-	_, err := l.proposer.entry(ctx, &entry{Kind: entryOwn, Ranges: g.spec.Ranges})
+	_, err := l.proposer.entry(ctx, &entry{Kind: entryOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
 	return err
 }
 
@@ -391,7 +392,7 @@ func (r *Read) peek(key []byte) (m store.Meta, ok bool, err error) {
 
 // expiredUnlogged holds for a key that has expired by this leader's clock, but not yet by the log's time.
 func (r *Read) expiredUnlogged(m store.Meta) bool {
-	return r.level != Stale && m.ExpiresAt != 0 && r.machine.now() >= m.ExpiresAt
+	return r.level != Stale && m.ExpiresAt != 0 && r.life.now() >= m.ExpiresAt
 }
 
 // logExpiry commits a tick, so that what is reported as expired after it stays so under every later leader. The proposer
@@ -438,8 +439,7 @@ func (r *Read) TTL(m store.Meta) time.Duration {
 	if m.ExpiresAt == 0 {
 		return 0
 	}
-	const most = store.Time(math.MaxInt64 / int64(time.Millisecond))
-	return time.Duration(min(max(m.ExpiresAt-r.machine.now(), 1), most)) * time.Millisecond
+	return duration(max(m.ExpiresAt-r.life.now(), 1))
 }
 
 // TransferLeadership hands the lead to the group's voter on node, which raft brings up to date first. It
@@ -526,6 +526,8 @@ type Status struct {
 	Alarm string
 	// Queue is of the writes that this replica was given since raft was started for it.
 	Queue DelayStats
+	// ClockStep is a step of shard time that waits for Host.DecideClock; 0: none does. Only the leader knows it.
+	ClockStep time.Duration
 }
 
 // Status returns how this replica stands.
@@ -533,6 +535,9 @@ func (g *Group) Status() Status {
 	s := g.replica.status()
 	if l, m, err := g.life(); err == nil {
 		s.Queue = l.proposer.delay.Stats()
+		if lead := l.leads.Load(); lead != nil {
+			s.ClockStep = lead.clock.Load().held
+		}
 		st := m.store.Load()
 		stats := st.Stats()
 		s.Keys, s.Bytes, s.Expiring = uint64(stats.Keys), uint64(stats.Bytes), uint64(stats.Expiring)

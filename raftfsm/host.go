@@ -38,6 +38,8 @@ type Host struct {
 	useWindow atomic.Int64 // nanoseconds; see ShardUse.Window
 
 	snapshotPace *snapshotPace
+	// checkingClocks holds a token during DecideClock; metaChanged holds one after the cluster's state has changed.
+	checkingClocks, metaChanged chan struct{}
 
 	mu     sync.RWMutex
 	closed bool
@@ -53,12 +55,14 @@ func NewHost(cfg Config) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Host{cfg: full, groups: make(map[shard.ID]*Group), snapshotPace: newSnapshotPace(full.Snapshots.BytesPerSecond)}
+	h := &Host{cfg: full, groups: make(map[shard.ID]*Group), snapshotPace: newSnapshotPace(full.Snapshots.BytesPerSecond),
+		checkingClocks: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1)}
 	h.confirmer = newConfirmer(full.Node, full.Timing.Election, full.Transport.Confirm)
 	h.memory, h.auditor, h.verifier = newMemory(&full), newAuditor(full.Verify), newVerifier()
 	h.scheduler = newScheduler(h)
 	full.Transport.OnGone(h.nodeGone)
 	full.Transport.OnInquiry(h.answerInquiry)
+	full.Transport.OnWallClock(full.Clock.WallMilli)
 	return h, nil
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/ostraka-db/ostraka/shard"
-	"github.com/ostraka-db/ostraka/store"
 )
 
 // Meta is this node's replica of the meta group, the one Raft group that holds the cluster's own state. Every
@@ -22,10 +21,13 @@ const MetaVotersMax = 5
 
 func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 	m := &Meta{seed: seed, changes: newBroadcast()}
+	changed := func() {
+		m.changes.notify()
+		token(h.metaChanged)
+	}
 	m.replica = replica{host: h, group: shard.MetaGroup, id: id,
 		log:        h.cfg.Logger.With("shard", "meta", "replica", id),
-		newMachine: func() machine { return newMetaMachine(m.changes.notify) },
-		stamp:      func(machine) store.Time { return 0 },
+		newMachine: func() machine { return newMetaMachine(changed) },
 		ready:      m.plant,
 	}
 	return m
@@ -33,7 +35,7 @@ func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 
 // plant logs the cluster's first state where there is none. Every first member knows it from the bootstrap
 // plan, so whoever leads first logs the same.
-func (m *Meta) plant(ctx context.Context, l *life) error {
+func (m *Meta) plant(ctx context.Context, l *life, _ *leadTerm) error {
 	if m.seed == nil || l.fsm.machine.(*metaMachine).state.Load() != nil {
 		return nil
 	}

@@ -32,7 +32,8 @@ type ClusterState struct {
 //	1  the first
 //	2  writes with sessions: entries of ops and snapshots in format 2 (entry.go, snapshot.go)
 //	3  ops with more to say: entries of ops and snapshots in format 3; the entries that raise the level, and that set the policy of eviction
-const FormatLevel = 3
+//	4  shard time follows the wall clock: clock entries and snapshots in format 4 (shardtime.go)
+const FormatLevel = 4
 
 // The first levels at which writes may carry sessions, do several things at once, and attach keys to leases, and at which keys may be evicted.
 const (
@@ -41,6 +42,9 @@ const (
 	LeasesLevel   = 3
 	EvictionLevel = 3
 )
+
+// WallClockLevel is the first level at which time without a leader counts against TTLs.
+const WallClockLevel = 4
 
 // A meta entry, and the meta group's snapshot, is a msgpack map with short names: rare, small, and easy to
 // extend. An entry of a higher format or an unknown kind stops the replica.

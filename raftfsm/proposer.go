@@ -27,11 +27,8 @@ import (
 type proposer struct {
 	cfg   ProposerConfig
 	apply func(data []byte, timeout time.Duration) raft.ApplyFuture
-	// term is the one that this replica leads in and is ready, 0: none. stamp returns shard time as the machine knows it: by the last entry
-	// applied.
-	term  func() uint64
-	stamp func() store.Time
-	clock Clock
+	// now returns the shard time of the next entry.
+	now func() store.Time
 	// refused reports each entry that raft answered with a refusal, nil for one it took: the watchdog listens.
 	refused func(error)
 
@@ -47,12 +44,9 @@ type proposer struct {
 	// wake holds a token when the queue is not empty or the proposer closed.
 	wake chan struct{}
 
-	// pack goroutine only: what it took from the queue at once, from next on; and the time of an entry that was stamped in stampTerm, by which
-	// the later ones go.
-	batch     []proposal
-	next      int
-	stampTerm uint64
-	stamped   pace
+	// pack goroutine only: what it took from the queue at once, from next on.
+	batch []proposal
+	next  int
 
 	// launching holds a token while an entry is handed to raft, and while the proposer is paused. It is a channel
 	// and not a mutex because both may take time, which in a simulation passes only while goroutines wait for
@@ -134,9 +128,9 @@ func (pr proposal) size() int64 {
 	return int64(opOverhead + len(pr.alone.encoded))
 }
 
-func newProposer(cfg ProposerConfig, apply func([]byte, time.Duration) raft.ApplyFuture, term func() uint64,
-	stamp func() store.Time, clock Clock, refused func(error)) *proposer {
-	p := &proposer{cfg: cfg, apply: apply, term: term, stamp: stamp, clock: clock, refused: refused,
+func newProposer(cfg ProposerConfig, apply func([]byte, time.Duration) raft.ApplyFuture, now func() store.Time,
+	refused func(error)) *proposer {
+	p := &proposer{cfg: cfg, apply: apply, now: now, refused: refused,
 		wake:      make(chan struct{}, 1),
 		launching: make(chan struct{}, 1),
 		landed:    make(chan struct{}, 1),
@@ -398,25 +392,8 @@ func (p *proposer) encode(encoder *entryEncoder, f *flight) ([]byte, error) {
 	if f.alone == nil {
 		return encoder.encodeWrites(at, f.writes), nil
 	}
-	f.alone.entry.Time = at
+	f.alone.entry.Time = max(at, f.alone.entry.Time)
 	return encoder.encode(f.alone.entry)
-}
-
-// now is the time of the next entry. Within a term it goes on from the first one's by the clock. The machine's own time is behind by as much as it took to
-// apply an entry: who went by that would lose as much with each, and a busy shard's time would nearly stand still.
-//
-// Nothing is kept beyond the term: a deposed leader that was paused goes on stamping entries that are never committed,
-// and its successors' time may be behind the clock (docs/decisions/0005). Leading again with the old stamp, it would have moved
-// time on by all of that at once, and keys would have expired early.
-func (p *proposer) now() store.Time {
-	term, known := p.term(), pace{last: p.stamp(), at: p.clock.Monotonic()}
-	if term != 0 && term == p.stampTerm {
-		if now := p.stamped.now(p.clock); now >= known.last {
-			return now
-		}
-	}
-	p.stampTerm, p.stamped = term, known
-	return known.last
 }
 
 // finish is the second goroutine: raft's futures → receivers.
@@ -455,7 +432,7 @@ func (f *flight) deliver(response any) {
 
 // applyError sorts raft's answer to an entry into the two kinds of failure. The first four are refusals before the
 // entry could reach any log. Everything else leaves the outcome open: leadership lost, aborted by a restore, shutdown,
-// and any error of the log store (raft.md "Errors").
+// and any error of the log store.
 func applyError(err error) error {
 	switch {
 	case errors.Is(err, ErrNoSpace): // never raft's

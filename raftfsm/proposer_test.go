@@ -61,8 +61,7 @@ func scriptedProposer(t *testing.T, cfg ProposerConfig) (*proposer, <-chan *scri
 	}
 	clock := store.Time(0)
 	stamp := func() store.Time { clock += 10; return clock }
-	term := func() uint64 { return 1 }
-	return newProposer(full.Proposer, apply, term, stamp, NewSystemClock(), func(error) {}), futures
+	return newProposer(full.Proposer, apply, stamp, func(error) {}), futures
 }
 
 func setOp(key string) *Write {
@@ -183,37 +182,6 @@ func TestProposerKeepsLoneEntriesApart(t *testing.T) {
 		}
 		p.close()
 	})
-}
-
-// A leader that was paused stamps entries by its clock before it learns that another one leads, and that one's time may be far
-// behind. When it leads again its old stamps must not move time on: keys would expire early (found by bench/torture). Nor must those of a time in which
-// it was about to lead, and had not applied all of its predecessor's entries.
-func TestProposerForgetsStampsOfEarlierTerms(t *testing.T) {
-	var term uint64
-	var known store.Time // by the entries that are applied
-	clock := new(manualClock)
-	p := &proposer{term: func() uint64 { return term }, stamp: func() store.Time { return known }, clock: clock}
-	for _, step := range []struct {
-		term        uint64
-		passed      time.Duration
-		known, want store.Time
-	}{
-		{1, 0, 1000, 1000},
-		{1, 10 * time.Millisecond, 1000, 1010}, // it took 10 ms to apply an entry
-		{1, 1500 * time.Microsecond, 1001, 1011},
-		{1, 1500 * time.Microsecond, 1002, 1013}, // parts of milliseconds count
-		{1, 5 * time.Second, 6003, 6013},
-		{0, time.Second, 7013, 7013},
-		{0, 0, 2000, 2000}, // its successor's entries are applied, and they are of these times
-		{3, 0, 1500, 1500},
-		{3, 5 * time.Millisecond, 1500, 1505},
-	} {
-		term, known = step.term, step.known
-		clock.mono += step.passed
-		if got := p.now(); got != step.want {
-			t.Errorf("term %d, %d by the entries: stamped %d, want %d", step.term, step.known, got, step.want)
-		}
-	}
 }
 
 // The two kinds of failure, by what raft says.

@@ -17,7 +17,6 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
-	"github.com/ostraka-db/ostraka/store"
 )
 
 // replica runs one replica of one group: raft over its stores and transport, and what it replicates. Group and
@@ -33,9 +32,8 @@ type replica struct {
 	log   *slog.Logger
 	// newMachine makes an empty machine for a life.
 	newMachine func() machine
-	// stamp returns shard time for an entry; ready prepares a new leader before it serves, after its barrier.
-	stamp func(machine) store.Time
-	ready func(ctx context.Context, l *life) error
+	// ready prepares a new leader and its term before it serves, after its barrier.
+	ready func(ctx context.Context, l *life, lead *leadTerm) error
 
 	// joining: it was started without data, and may be again, for it has vouched for nothing that counts. settled makes
 	// durable that this is over; see Host.StartJoiner.
@@ -91,6 +89,8 @@ type leadTerm struct {
 	floor uint64
 	// since is when that was, by the host's clock.
 	since time.Duration
+	// clock is set for a shard, not for the meta group. Only an operator's decision replaces it.
+	clock atomic.Pointer[termClock]
 }
 
 // voterList caches the voters of a raft configuration, which is immutable once published.
@@ -217,8 +217,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	l.held = stores.Log.LastVisible(l.raft.LastIndex())
 	facade.CommitFrom(l.raft.CommitIndex)
 	l.fsm.running.Store(true)
-	l.proposer = newProposer(r.host.cfg.Proposer, l.apply, l.readyTerm,
-		func() store.Time { return r.stamp(l.fsm.machine) }, r.host.cfg.Clock, l.noteRefusal)
+	l.proposer = newProposer(r.host.cfg.Proposer, l.apply, l.now, l.noteRefusal)
 	l.goroutines.Go(l.followLeadership)
 	for _, v := range l.currentVoters() {
 		if v.node != r.host.cfg.Node {
@@ -399,22 +398,20 @@ func (l *life) becomeReady() error {
 	if l.raft.State() != raft.Leader {
 		return nil
 	}
-	term := l.raft.CurrentTerm()
-	floor := l.raft.LastIndex()
+	lead := &leadTerm{term: l.raft.CurrentTerm(), floor: l.raft.LastIndex()}
 	err := l.raft.Barrier(l.replica.host.cfg.Timing.Election).Error()
 	l.noteRefusal(err) // the flag of raft#696 outlives a term: a leader elected with it never gets past here
 	if err != nil {
 		return err
 	}
-	if l.replica.ready != nil {
-		if err := l.replica.ready(l.ctx, l); err != nil {
-			return err
-		}
+	if err := l.replica.ready(l.ctx, l, lead); err != nil {
+		return err
 	}
-	if l.raft.State() != raft.Leader || l.raft.CurrentTerm() != term {
+	if l.raft.State() != raft.Leader || l.raft.CurrentTerm() != lead.term {
 		return nil // LeaderCh tells of what came after
 	}
-	l.leads.Store(&leadTerm{term: term, floor: floor, since: l.replica.host.cfg.Clock.Monotonic()})
+	lead.since = l.replica.host.cfg.Clock.Monotonic()
+	l.leads.Store(lead)
 	return nil
 }
 
@@ -428,14 +425,6 @@ func (l *life) leading() (*leadTerm, error) {
 		return nil, ErrNotReady
 	}
 	return nil, l.notLeader()
-}
-
-// readyTerm is the term that leading returns; 0: none.
-func (l *life) readyTerm() uint64 {
-	if lead, err := l.leading(); err == nil {
-		return lead.term
-	}
-	return 0
 }
 
 // leading returns the current life if it leads and is ready. Errors: ErrStopped, and those of life.leading.

@@ -21,6 +21,7 @@ import (
 //
 //	snapshots  replicas whose log has grown enough, Snapshots.Parallel at once
 //	expiry     shards led here that hold expired keys: small logged slices, at a share of a core (expiry.go)
+//	clocks     shards led here are compared with their voters' wall clocks (timekeeper.go)
 //	watchdog   groups stuck in one of raft's known ways are restarted inside the process
 //	balance    leaderships held against the map's preference are moved back, one at a time
 //	room       leaderships are handed to nodes whose disk has room, while this one's has none (see also lacksRoom)
@@ -63,6 +64,7 @@ func newScheduler(h *Host) *scheduler {
 	election := h.cfg.Timing.Election
 	s.every(h.cfg.Snapshots.CheckEvery, s.snapshots)
 	s.every(h.cfg.Reaping.Every, s.reap)
+	s.everyOrOn(election, h.metaChanged, s.checkClocks) // a raised format level takes effect at once
 	s.every(election, s.watch)
 	s.every(2*election, s.balance)
 	s.every(election/2, s.room)
@@ -79,12 +81,17 @@ func newScheduler(h *Host) *scheduler {
 	return s
 }
 
-func (s *scheduler) every(beat time.Duration, job func()) {
+func (s *scheduler) every(beat time.Duration, job func()) { s.everyOrOn(beat, nil, job) }
+
+// everyOrOn runs a job periodically, and also when wake has a token.
+func (s *scheduler) everyOrOn(beat time.Duration, wake <-chan struct{}, job func()) {
 	s.jobs.Go(func() {
 		for {
 			timer := time.NewTimer(beat + time.Duration(rand.Int64N(int64(beat)/10+1)))
 			select {
 			case <-timer.C:
+				job()
+			case <-wake:
 				job()
 			case <-s.ctx.Done():
 				timer.Stop()

@@ -480,7 +480,7 @@ func TestBatchesAreDoneOnce(t *testing.T) {
 		t.Fatalf("the counter is %s: the test proves nothing", n)
 	}
 	snapshot := tableOf(t, f.m)
-	if snapshot[1] != snapshotFormat {
+	if snapshot[1] != snapshotFull {
 		t.Errorf("a snapshot of format %d", snapshot[1])
 	}
 	for _, m := range []*shardMachine{f.m, newRestored(t, snapshot)} {
@@ -654,7 +654,7 @@ func TestSnapshotWithoutSessionsIsPlain(t *testing.T) {
 		{Op: store.Op{Kind: store.OpSet, Key: []byte("{l}")}},
 		{Op: store.Op{Kind: store.OpAttach, Key: []byte("{l}k"), Lease: []byte("{l}")}},
 	}})
-	if leased := tableOf(t, f.m); leased[1] != snapshotFormat {
+	if leased := tableOf(t, f.m); leased[1] != snapshotFull {
 		t.Errorf("format %d with a lease", leased[1])
 	}
 	if _, err := f.m.restore(bytes.NewReader(plain)); err != nil || len(f.m.sessions.places) != 0 {

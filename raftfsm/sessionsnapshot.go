@@ -47,7 +47,7 @@ func (f *frozenSessions) format() uint64 {
 	}
 	for _, s := range f.all {
 		if s != nil && len(s.previous) > 0 && slices.ContainsFunc(s.kept(), func(r record) bool { return r.flags&recordBatch != 0 }) {
-			return snapshotFormat
+			return snapshotFull
 		}
 	}
 	return snapshotOnce
@@ -161,7 +161,7 @@ func (b *sessionBuilder) record(r *snapshotReader) error {
 	case len(previous) > t.bounds.previous || len(previous) > 0 && !rec.flags.extra():
 		return fmt.Errorf("a previous value of %d bytes where none belongs", len(previous))
 	case rec.flags&recordBatch != 0:
-		if r.format < snapshotFormat {
+		if r.format < snapshotFull {
 			return fmt.Errorf("what a batch came to stands in format %d", r.format)
 		}
 		if _, err := decodeBatchResult(previous); err != nil {

@@ -32,6 +32,8 @@ type shardMachine struct {
 	history *store.History
 	// pace relates shard time to this node's monotonic clock; a new leader begins with it.
 	pace atomic.Pointer[pace]
+	// offset is the wall clock minus shard time (shardtime.go); nil: the shard does not follow the wall clock yet.
+	offset atomic.Pointer[store.Time]
 	// reached is the index of the entry or snapshot that readers may see something of, at most; the one that is being applied counts.
 	reached atomic.Uint64
 	// capture is the latest audit; auditor counts it.
@@ -95,11 +97,11 @@ func (m *shardMachine) keepPace(t store.Time) {
 }
 
 // now is shard time as far as this node knows it: the last applied entry's time moved on by the monotonic
-// clock. Before a shard's first entry it is the wall clock, read that once (design.md "Time").
+// clock. Before a shard's first entry it is 0.
 func (m *shardMachine) now() store.Time {
 	p := m.pace.Load()
 	if p.last == 0 {
-		return store.Time(m.clock.WallMilli())
+		return 0
 	}
 	return p.now(m.clock)
 }
@@ -175,6 +177,9 @@ func (m *shardMachine) applyEntry(s *store.Store, index uint64, ent *entry) (any
 		}
 		return nil, nil
 	case entryTick:
+		return nil, nil
+	case entryClock:
+		m.offset.Store(new(ent.Offset))
 		return nil, nil
 	case entryReap:
 		if ent.isMark() {

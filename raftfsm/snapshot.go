@@ -18,20 +18,22 @@ import (
 // here catch a writer's fault.
 //
 //	[format, shard, index, time, version]        header
+//	[format, shard, index, time, version, offset]  in format 4: with the offset of shard time (shardtime.go)
 //	[tagSlot, slot]                              for each owned slot, in ascending order:
 //	  [tagItem, key, value, version, expiresAt]    its items
-//	  [tagItem, key, value, version, 0, lease]     in format 3: those attached to a lease
+//	  [tagItem, key, value, version, 0, lease]     from format 3 on: those attached to a lease
 //	sessions                                     from format 2 on: sessionsnapshot.go
 //	[tagEnd, slots, items]                       format 1
 //	[tagEnd, slots, items, sessions, results]    from format 2 on
 //
 // Slots are whole and follow each other, so that a slot can be moved or checked by itself. A shard without sessions is
 // written in format 1, and one without results of batches and without leases in format 2: there are none below format levels 2 and 3, where that is all
-// that every node can read.
+// that every node can read. Likewise only a shard that has an offset is written in format 4.
 const (
-	snapshotFormat = 3
-	snapshotOnce   = 2
-	snapshotPlain  = 1
+	snapshotWall  = 4
+	snapshotFull  = 3
+	snapshotOnce  = 2
+	snapshotPlain = 1
 
 	tagSlot     = 1
 	tagItem     = 2
@@ -51,11 +53,13 @@ type frozenShard struct {
 	shard    shard.ID
 	index    uint64
 	view     *store.View
+	offset   *store.Time
 	sessions frozenSessions
 }
 
 func (m *shardMachine) freeze(index uint64) (frozen, error) {
-	return &frozenShard{shard: m.shard, index: index, view: m.store.Load().Freeze(), sessions: m.sessions.freeze()}, nil
+	return &frozenShard{shard: m.shard, index: index, view: m.store.Load().Freeze(), offset: m.offset.Load(),
+		sessions: m.sessions.freeze()}, nil
 }
 
 func (f *frozenShard) sharedBytes() int64 { return f.view.Stats().Bytes }
@@ -71,13 +75,16 @@ func (f *frozenShard) persist(out io.Writer) error {
 	w := fieldWriter{enc: msgpack.NewEncoder(buffered)}
 	var item []byte
 	w.enc.UseCompactInts(true)
-	w.array(5)
 	format := f.format()
+	w.array(headerFields(format))
 	w.uint(format)
 	w.uint(uint64(f.shard))
 	w.uint(f.index)
 	w.int(int64(f.view.Time()))
 	w.uint(uint64(f.view.Version()))
+	if f.offset != nil {
+		w.int(int64(*f.offset))
+	}
 	slots, items := 0, 0
 	step := func() {
 		if (slots+items)%stepItems == 0 {
@@ -127,10 +134,20 @@ func (f *frozenShard) persist(out io.Writer) error {
 
 // format is the lowest that can say it all.
 func (f *frozenShard) format() uint64 {
-	if f.view.Leased() > 0 {
-		return snapshotFormat
+	switch {
+	case f.offset != nil:
+		return snapshotWall
+	case f.view.Leased() > 0:
+		return snapshotFull
 	}
 	return f.sessions.format()
+}
+
+func headerFields(format uint64) int {
+	if format == snapshotWall {
+		return 6
+	}
+	return 5
 }
 
 func appendItem(b []byte, it *store.Item) []byte {
@@ -151,7 +168,7 @@ func appendItem(b []byte, it *store.Item) []byte {
 // the stream, where storage has verified the checksum.
 func (m *shardMachine) restore(source io.Reader) (uint64, error) {
 	buffered := bufio.NewReaderSize(source, snapshotBufferBytes)
-	index, built, sessions, err := readSnapshot(buffered, m.shard, m.sessions.bounds)
+	state, err := readSnapshot(buffered, m.shard, m.sessions.bounds)
 	if err != nil {
 		return 0, err
 	}
@@ -161,24 +178,33 @@ func (m *shardMachine) restore(source io.Reader) (uint64, error) {
 		}
 		return 0, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
 	}
-	m.reached.Store(index)
-	m.swap(built, sessions)
-	return index, nil
+	m.reached.Store(state.index)
+	m.offset.Store(state.offset)
+	m.swap(state.store, state.sessions)
+	return state.index, nil
+}
+
+// restoredShard is the state that a snapshot holds.
+type restoredShard struct {
+	index    uint64
+	store    *store.Store
+	offset   *store.Time
+	sessions *sessionTable
 }
 
 // readSnapshot decodes a shard's snapshot into a new store and its sessions.
-func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (uint64, *store.Store, *sessionTable, error) {
+func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (restoredShard, error) {
 	r := snapshotReader{source: source, dec: msgpack.NewDecoder(source), bytesMax: formatLimits.ValueBytesMax}
-	refuse := func(err error) (uint64, *store.Store, *sessionTable, error) {
-		return 0, nil, nil, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+	refuse := func(err error) (restoredShard, error) {
+		return restoredShard{}, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
 	}
 	n, format, got := r.arrayLen(), r.uint(), r.uint()
 	switch {
 	case r.err != nil: // told below
-	case n != 5:
+	case format < snapshotPlain || format > snapshotWall:
+		return refuse(fmt.Errorf("format %d, this build reads up to %d", format, snapshotWall))
+	case n != headerFields(format):
 		return refuse(fmt.Errorf("header of %d fields", n))
-	case format < snapshotPlain || format > snapshotFormat:
-		return refuse(fmt.Errorf("format %d, this build reads up to %d", format, snapshotFormat))
 	case got != uint64(id):
 		return refuse(fmt.Errorf("it is of shard %d, not of %d", got, id))
 	}
@@ -186,6 +212,10 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (uint
 	index := r.uint()
 	r.at = store.Time(r.int())
 	version := store.Version(r.uint())
+	var offset *store.Time
+	if format == snapshotWall {
+		offset = new(store.Time(r.int()))
+	}
 	b, sessions := store.NewBuilder(formatLimits), newSessionBuilder(bounds)
 	if err := r.body(b, sessions); err != nil {
 		return refuse(err)
@@ -194,7 +224,7 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (uint
 	if err != nil {
 		return refuse(err)
 	}
-	return index, built, sessions.table, nil
+	return restoredShard{index: index, store: built, offset: offset, sessions: sessions.table}, nil
 }
 
 // snapshotReader reads a snapshot's fields and keeps the first error.
@@ -286,7 +316,7 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 			slot = int(next)
 			slots++
 			b.Own(uint16(slot))
-		case tag == tagItem && (n == itemFields || n == attachedFields && r.format == snapshotFormat) && !sessions.begun:
+		case tag == tagItem && (n == itemFields || n == attachedFields && r.format >= snapshotFull) && !sessions.begun:
 			items++
 			err = r.item(b, slot, n == attachedFields)
 		case tag == tagSessions && n == sessionsFields && withSessions:
@@ -321,7 +351,7 @@ func (r *snapshotReader) itemsAtHand(b *store.Builder, slot int) (items int, err
 	for left := len(window); ; items++ {
 		f := fieldReader{data: window[len(window)-left:]}
 		n := f.array(attachedFields)
-		if f.uint() != tagItem || n != itemFields && (n != attachedFields || r.format != snapshotFormat) {
+		if f.uint() != tagItem || n != itemFields && (n != attachedFields || r.format < snapshotFull) {
 			break
 		}
 		it := store.Item{Key: f.bytes(), Value: f.bytes(), Version: store.Version(f.uint()), ExpiresAt: store.Time(f.int())}

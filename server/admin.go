@@ -120,6 +120,7 @@ func (s *adminService) Status(ctx context.Context, r *ostrakapb.StatusRequest) (
 			if whole := shards[shard.ID(part.GetId())]; whole != nil {
 				whole.Replicas = append(whole.Replicas, part.GetReplicas()...)
 				whole.Alarm = cmp.Or(whole.Alarm, part.GetAlarm()) // of the leader, or one that was
+				whole.ClockStepMs = max(whole.ClockStepMs, part.GetClockStepMs())
 			}
 		}
 	}
@@ -179,6 +180,7 @@ func (s *adminService) local(m *shard.Map) *ostrakapb.StatusResponse {
 			part = &ostrakapb.ShardStatus{Id: uint32(st.Shard)}
 		}
 		part.Replicas, part.Alarm = []*ostrakapb.ReplicaStatus{s.replicaStatus(st)}, st.Alarm
+		part.ClockStepMs = st.ClockStep.Milliseconds()
 		summarize(part)
 		part.Leader = string(st.Leader) // a follower believes in one too
 		answer.Shards = append(answer.Shards, part)

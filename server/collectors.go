@@ -38,6 +38,7 @@ func newReplicaCollector(statuses func() []raftfsm.Status) *replicaCollector {
 	add("snapshot_index", "Log index of the newest snapshot; 0: none.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Snapshot) })
 	add("restarts_total", "Times that raft was restarted for this replica inside the process.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Restarts) })
 	add("keys", "Keys held, expired and not yet removed ones included.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Keys) })
+	add("clock_step_seconds", "Downtime that TTLs do not count until an operator runs `ostraka cluster clock`; 0: none.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return s.ClockStep.Seconds() })
 	add("expiring_keys", "Keys with an expiry time.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Expiring) })
 	add("bytes", "Bytes of keys and values.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Bytes) })
 	add("reads_total", "Keys read from this replica, estimated from samples of one in 64.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Reads) })

@@ -54,6 +54,9 @@ type Config struct {
 	// such promises. See raftfsm.Config.LeaseReads.
 	LeaseReads bool
 
+	// ClockStepMax is the longest outage that counts against TTLs without an operator. Default 7 days, at least 10 s.
+	ClockStepMax time.Duration
+
 	Timing    raftfsm.Timing
 	Snapshots raftfsm.SnapshotConfig
 	Proposer  raftfsm.ProposerConfig
@@ -206,6 +209,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Timing.Election < electionLeast || c.Timing.Election > electionMost {
 		return c, fmt.Errorf("%w: election-timeout is %s: want %s to %s, or 0 for the default", ErrConfig, c.Timing.Election, electionLeast, electionMost)
+	}
+	if c.ClockStepMax != 0 && c.ClockStepMax < 10*time.Second { // ordinary elections must not wait for an operator
+		return c, fmt.Errorf("%w: clock-step-max is %s: want at least 10s, or 0 for the default", ErrConfig, c.ClockStepMax)
 	}
 	if c.LeaseReads && c.Timing.Election > promiseMax {
 		return c, fmt.Errorf("%w: election-timeout %s is over %s, the most with lease-reads", ErrConfig, c.Timing.Election, promiseMax)

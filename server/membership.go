@@ -43,14 +43,25 @@ func (n *Node) openMembership(plan *ostrakapb.BootstrapPlan) (*membership, error
 	if err != nil {
 		return nil, err
 	}
-	host, err := raftfsm.NewHost(raftfsm.Config{Node: n.NodeID(), Storage: disks, Transport: n.transport,
+	joined := &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(), storage: disks,
+		lost: make(map[shard.ID]lostReplica)}
+	joined.host, err = raftfsm.NewHost(raftfsm.Config{Node: n.NodeID(), Storage: disks, Transport: n.transport,
 		Clock: n.cfg.Clock, Logger: n.cfg.Logger, Fatal: n.cfg.Fatal, HistoryBytes: n.cfg.WatchHistoryBytes,
 		Timing: n.cfg.Timing, Proposer: n.cfg.Proposer, Snapshots: n.cfg.Snapshots, Verify: n.cfg.Verify, Reaping: n.cfg.Reaping,
-		MaxMemory: n.cfg.MaxMemory, LeaseReads: n.cfg.LeaseReads})
+		MaxMemory: n.cfg.MaxMemory, LeaseReads: n.cfg.LeaseReads, FormatLevel: joined.formatLevel,
+		ClockStepMax: n.cfg.ClockStepMax})
 	if err != nil {
 		return nil, errors.Join(err, disks.Close())
 	}
-	return &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(), storage: disks, host: host, lost: make(map[shard.ID]lostReplica)}, nil
+	return joined, nil
+}
+
+// formatLevel is the level of the newest state known here, or before that the plan's.
+func (m *membership) formatLevel() uint32 {
+	if state := m.state(); state != nil {
+		return state.FormatLevel
+	}
+	return m.plannedLevel
 }
 
 // progressBeat is how often a starting node says how far it is.

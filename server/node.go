@@ -411,10 +411,7 @@ func (n *Node) FormatLevel() uint32 {
 	if m == nil {
 		return 0
 	}
-	if state := m.state(); state != nil {
-		return state.FormatLevel
-	}
-	return m.plannedLevel
+	return m.formatLevel()
 }
 
 // Eviction returns what leaders delete to make room, as far as this node knows of it.

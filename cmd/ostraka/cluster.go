@@ -31,7 +31,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		Args:    noSuchCommand,
 		RunE:    help,
 	}
-	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.replaceCommand(), a.verifyCommand(), a.slotsCommand(), a.configureCommand(), a.upgradeCommand())
+	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.replaceCommand(), a.verifyCommand(), a.slotsCommand(), a.configureCommand(), a.upgradeCommand(), a.clockCommand())
 	return cmd
 }
 
@@ -213,6 +213,7 @@ func (a *app) printStatus(s *client.Status) error {
 			fmt.Fprintf(t, "\nALARM: shard %d: %s\n", sh.ID, sh.Alarm)
 		}
 	}
+	printClockSteps(t, s.Shards)
 	return t.Flush()
 }
 

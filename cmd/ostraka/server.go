@@ -66,6 +66,8 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 		"or interval, within 100 ms after, so that a power failure can lose writes")
 	flags.DurationVar(&cfg.Timing.Election, "election-timeout", 0,
 		"how long followers wait for a leader before they start an election (default 1s)")
+	flags.DurationVar(&cfg.ClockStepMax, "clock-step-max", 0, "longest outage that counts against TTLs without "+
+		"\"ostraka cluster clock accept\" (default 168h)")
 	flags.BoolVar(&cfg.LeaseReads, "lease-reads", false, "serve --read-level lease without contacting other nodes; "+
 		"set it on all nodes; failover takes up to one election timeout longer")
 	flags.Uint64Var(&cfg.Snapshots.LogBytes, "snapshot-log-bytes", 0, "snapshot a replica after this many `bytes` of "+

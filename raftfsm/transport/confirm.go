@@ -22,6 +22,11 @@ const confirmItemsMax = 4096
 // Confirm asks a peer node about many groups (at most 4096) in one message, and returns one answer per item, in order. It is sent after
 // Confirm was called, never before, and fails at once while the link is down. It returns by ctx at the latest.
 func (t *Transport) Confirm(ctx context.Context, node shard.NodeID, items []ConfirmItem) ([]bool, error) {
+	reply, err := t.confirm(ctx, node, items)
+	return reply.GetSameTerm(), err
+}
+
+func (t *Transport) confirm(ctx context.Context, node shard.NodeID, items []ConfirmItem) (*ostrakapb.ReadConfirmReply, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(t.ctx, func() { cancel(ErrClosed) })()
@@ -45,11 +50,11 @@ func (t *Transport) Confirm(ctx context.Context, node shard.NodeID, items []Conf
 	if err != nil {
 		return nil, err
 	}
-	same := answer.GetConfirmReply().GetSameTerm()
-	if len(same) != len(items) {
-		return nil, fmt.Errorf("%w: %d answers to %d questions", ErrMalformed, len(same), len(items))
+	reply := answer.GetConfirmReply()
+	if reply == nil || len(reply.GetSameTerm()) != len(items) {
+		return nil, fmt.Errorf("%w: %d answers to %d questions", ErrMalformed, len(reply.GetSameTerm()), len(items))
 	}
-	return same, nil
+	return reply, nil
 }
 
 func (t *Transport) answerConfirm(request *ostrakapb.Envelope) (*ostrakapb.Envelope, error) {
@@ -57,8 +62,12 @@ func (t *Transport) answerConfirm(request *ostrakapb.Envelope) (*ostrakapb.Envel
 		return nil, fmt.Errorf("%w: %d questions in one message, at most %d are answered", ErrMalformed, n, confirmItemsMax)
 	}
 	items := decodeConfirm(request.GetConfirm())
+	reply := &ostrakapb.ReadConfirmReply{SameTerm: t.cfg.Confirmer(items)}
+	if read := t.wallClock.Load(); read != nil && len(items) == 0 {
+		reply.WallMs = new((*read)())
+	}
 	answer := answerTo(request)
-	answer.Body = &ostrakapb.Envelope_ConfirmReply{ConfirmReply: &ostrakapb.ReadConfirmReply{SameTerm: t.cfg.Confirmer(items)}}
+	answer.Body = &ostrakapb.Envelope_ConfirmReply{ConfirmReply: reply}
 	return answer, nil
 }
 

@@ -39,6 +39,7 @@ type Transport struct {
 	began   time.Time
 	gone    atomic.Pointer[func(context.Context, shard.NodeID)] // see OnGone
 
+	wallClock atomic.Pointer[func() int64]                                       // see OnWallClock
 	inquiry   atomic.Pointer[func(context.Context, ConfirmItem) (uint64, error)] // see OnInquiry
 	inquiries atomic.Int32                                                       // under way; at most inquiriesMax
 
