@@ -8,10 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
-	"time"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -20,40 +21,37 @@ import (
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
 )
 
+const batchLong = `Reads a batch as JSON from a file, or from stdin with -f -, and applies it atomically:
+
+  {"if":   [COMPARISON, …],   optional
+   "then": [OPERATION, …],    applied if all comparisons hold
+   "else": [OPERATION, …]}    applied otherwise; optional
+
+A comparison has a "key" and one of "exists" (true or false), "version" and "value". An operation has an "op", a "key"
+and these fields, of which those in brackets are optional:
+
+%s
+Bytes that are not UTF-8 go in "key_base64", "value_base64", "old_base64" and "lease_base64". All keys must be in one slot:
+give them the same hash tag, as in {order-7}total and {order-7}items.
+
+Prints each operation's key and result. If an operation fails, such as incr of a text, nothing is applied and the error
+names it. If a comparison fails and there is no "else", nothing is applied and the exit code is 4.`
+
+// batchBytesMax is more than the largest batch that a cluster accepts takes in base64.
+const batchBytesMax = 256 << 20
+
 func (a *app) batchCommand() *cobra.Command {
 	var file string
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "batch -f FILE",
-		Short: "Do several things together, or none of them",
-		Long: `Reads a batch as JSON from a file, or from stdin with -f -, and carries it out as one atomic step:
-
-  {"if":   [COMPARISON, …],     may be left out
-   "then": [OPERATION, …],      if all comparisons hold
-   "else": [OPERATION, …]}      otherwise; may be left out
-
-  COMPARISON  a "key" with one of: "exists": true or false, "version": N, "value": "…"
-  OPERATION   "op" names a command: get, set, del, cas, incr, append, expire, persist, touch. Each has a "key", and
-      set      "value"; "ttl_ms", "keep_ttl" or "lease", a key that it is to expire with; "if_absent", "if_exists", "if_version",
-               "return_previous"
-      del      "if_exists", "if_version", "return_previous"
-      cas      "old", "value"
-      incr     "by", 1 if left out
-      append   "value"
-      expire   "ttl_ms"
-
-Bytes that are not UTF-8 stand in "key_base64", "value_base64", "old_base64" and "lease_base64". All keys must be of one slot: a part in braces
-puts them together, as in {order-7}total and {order-7}items.
-
-Prints each key with what its operation came to. An operation that can't be done, as incr of a text, keeps all of them from being
-done; the error names it. If comparisons don't hold and there is no "else", nothing is done and it exits with 4.`,
-		Example: `  ostraka batch -f - <<'END'
-  {"then": [{"op": "incr", "key": "{acme}a", "by": -30}, {"op": "incr", "key": "{acme}b", "by": 30}]}
-  END
-  ostraka batch -f pay.json --json`,
+		Short: "Apply several operations atomically",
+		Long:  fmt.Sprintf(batchLong, batchFields()),
+		Example: `  ostraka batch -f transfer.json --json
+  echo '{"then": [{"op": "incr", "key": "{a}x", "by": 5}]}' | ostraka batch -f -`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "`file` with the batch; -: stdin")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "`file` with the batch; - for stdin")
 	addJSON(cmd, &asJSON)
 	return a.keyCommand(cmd, func([]string) (call, error) {
 		b, err := a.readBatch(file)
@@ -67,343 +65,254 @@ done; the error names it. If comparisons don't hold and there is no "else", noth
 	})
 }
 
-// batchFile is a batch with what its operations are called.
+// batchFields lists the fields of each operation for the help.
+func batchFields() (text string) {
+	for _, op := range operations {
+		var fields []string
+		for _, o := range op.operands {
+			if o.required {
+				fields = append(fields, o.member)
+			} else {
+				fields = append(fields, "["+o.member+"]")
+			}
+		}
+		line := fill(fmt.Sprintf("  %-9s", op.name), strings.Repeat(" ", 11), "", fields)
+		text += strings.TrimRight(line, " \n") + "\n"
+	}
+	return text
+}
+
+// batchFile is a batch, with what is needed to print its results.
 type batchFile struct {
 	client.Batch
-	thenLines, elseLines []batchOp
+	thenSteps, elseSteps []batchStep
 }
 
-// batchOp is what all operations of a batch have.
-type batchOp struct {
-	Op        string `json:"op"`
-	Key       string `json:"key"`
-	KeyBase64 []byte `json:"key_base64"`
-}
-
-func (o *batchOp) key() []byte {
-	if o.KeyBase64 != nil {
-		return o.KeyBase64
-	}
-	return []byte(o.Key)
+type batchStep struct {
+	op  *operation
+	key []byte
 }
 
 func (a *app) readBatch(file string) (*batchFile, error) {
-	var text []byte
+	var in io.ReadCloser
 	var err error
 	switch file {
 	case "":
-		return nil, usagef("-f FILE names the batch; -f - reads it from stdin")
+		return nil, usagef("-f FILE is required; -f - reads the batch from stdin")
 	case "-":
-		text, err = io.ReadAll(a.stdin())
+		in = a.stdin()
 	default:
-		text, err = os.ReadFile(file)
+		if in, err = os.Open(file); err != nil {
+			return nil, fmt.Errorf("reading the batch: %w", err)
+		}
 	}
+	defer in.Close()
+	text, err := readText(in, batchBytesMax)
 	if err != nil {
 		return nil, fmt.Errorf("reading the batch: %w", err)
 	}
 	b, err := parseBatch(text)
 	if err != nil {
-		return nil, usagef("the batch: %w", err)
+		return nil, usagef("invalid batch: %w", err)
 	}
 	return b, nil
 }
 
 func parseBatch(text []byte) (*batchFile, error) {
-	var parts struct {
-		If   []json.RawMessage `json:"if"`
-		Then []json.RawMessage `json:"then"`
-		Else []json.RawMessage `json:"else"`
+	if !utf8.Valid(text) { // encoding/json would replace such bytes, and so change a key
+		return nil, errors.New(`not UTF-8: put other bytes in "key_base64" and "value_base64"`)
 	}
-	if !utf8.Valid(text) { // encoding/json would put others in the place of such bytes, and a key become another
-		return nil, errors.New(`it is not UTF-8: other bytes stand in "key_base64" and "value_base64"`)
+	parts, err := parseObject(text)
+	if err != nil {
+		return nil, err
 	}
-	if err := strictly(text, &parts); err != nil {
+	var ifs, thens, elses []json.RawMessage
+	err = cmp.Or(take(parts, "if", &ifs), take(parts, "then", &thens), take(parts, "else", &elses), parts.noneLeft())
+	if err != nil {
 		return nil, err
 	}
 	b := new(batchFile)
-	for i, one := range parts.If {
+	for i, one := range ifs {
 		c, err := parseComparison(one)
 		if err != nil {
 			return nil, fmt.Errorf("if[%d]: %w", i, err)
 		}
 		b.If = append(b.If, c)
 	}
-	for _, part := range []struct {
-		name  string
-		from  []json.RawMessage
-		ops   *[]client.Op
-		lines *[]batchOp
-	}{{"then", parts.Then, &b.Then, &b.thenLines}, {"else", parts.Else, &b.Else, &b.elseLines}} {
-		for i, one := range part.from {
-			line, op, err := parseOp(one)
-			if err != nil {
-				return nil, fmt.Errorf("%s[%d]: %w", part.name, i, err)
-			}
-			*part.ops, *part.lines = append(*part.ops, op), append(*part.lines, line)
-		}
+	if b.Then, b.thenSteps, err = parseSteps("then", thens); err != nil {
+		return nil, err
 	}
-	return b, nil
+	b.Else, b.elseSteps, err = parseSteps("else", elses)
+	return b, err
 }
 
-// strictly reads one JSON value and refuses fields that it does not know.
-func strictly(text []byte, into any) error {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	err := d.Decode(into)
+// parseObject splits one JSON object into its members, whose names are not case-sensitive.
+func parseObject(text []byte) (members, error) {
+	if len(bytes.TrimSpace(text)) == 0 {
+		return nil, errors.New("the input is empty")
+	}
+	var written members
+	err := json.Unmarshal(text, &written)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		where := "it"
-		if wrong.Field != "" {
-			where = strconv.Quote(wrong.Field)
+		return nil, fmt.Errorf("expected an object, not a JSON %.40s", wrong.Value)
+	}
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(text[:max(syntax.Offset-1, 0)], []byte("\n")), err)
+	}
+	if err != nil || written == nil {
+		return nil, cmp.Or(err, errors.New("expected an object, not null"))
+	}
+	twice := records.MemberTwice(text)
+	m := make(members, len(written))
+	for name, value := range written {
+		if name = strings.ToLower(name); m[name] != nil {
+			twice = name
 		}
-		return fmt.Errorf("%s can't be a JSON %s", where, wrong.Value)
+		m[name] = value
 	}
-	if errors.Is(err, io.EOF) {
-		return errors.New("it is empty")
+	if twice != "" { // one of the two would be ignored
+		return nil, fmt.Errorf("%.40q is given twice", twice)
 	}
-	if err != nil {
-		return err
+	return m, nil
+}
+
+// noneLeft returns an error that names a member which nobody has read.
+func (m members) noneLeft() error {
+	if len(m) == 0 {
+		return nil
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("there is more behind its end")
-	}
-	if name := records.MemberTwice(text); name != "" { // one of them would not be done
-		return fmt.Errorf("%q is given twice", name)
-	}
-	return nil
+	return fmt.Errorf("unknown field %.40q", slices.Min(slices.Collect(maps.Keys(m))))
 }
 
 func parseComparison(text json.RawMessage) (client.Comparison, error) {
-	var c struct {
-		batchOp
-		Exists      *bool   `json:"exists"`
-		Version     *uint64 `json:"version"`
-		Value       *string `json:"value"`
-		ValueBase64 []byte  `json:"value_base64"`
-	}
-	if err := strictly(text, &c); err != nil {
+	m, err := parseObject(text)
+	if err != nil {
 		return client.Comparison{}, err
 	}
-	expected := 0
-	for _, one := range []bool{c.Exists != nil, c.Version != nil, c.Value != nil, c.ValueBase64 != nil} {
-		if one {
-			expected++
-		}
-	}
+	var key, value []byte
+	var exists *bool
+	var version *uint64
+	err = cmp.Or(m.require("key"), m.takeBytes("key", &key), take(m, "exists", &exists), take(m, "version", &version),
+		m.takeBytes("value", &value), m.noneLeft())
+	var given []client.Comparison
 	switch {
-	case expected != 1 || c.Op != "":
-		return client.Comparison{}, errors.New(`want a key and one of "exists", "version", "value"`)
-	case c.Version != nil:
-		return client.VersionIs(c.key(), *c.Version), nil
-	case c.Exists == nil:
-		value, err := given("value", c.Value, c.ValueBase64)
-		return client.ValueIs(c.key(), value), err
-	case *c.Exists:
-		return client.Exists(c.key()), nil
+	case exists != nil && *exists:
+		given = append(given, client.Exists(key))
+	case exists != nil:
+		given = append(given, client.Absent(key))
 	}
-	return client.Absent(c.key()), nil
+	if version != nil {
+		given = append(given, client.VersionIs(key, *version))
+	}
+	if value != nil {
+		given = append(given, client.ValueIs(key, value))
+	}
+	if err != nil || len(given) != 1 {
+		return client.Comparison{}, cmp.Or(err, errors.New(`expected exactly one of "exists", "version" and "value"`))
+	}
+	return given[0], nil
 }
 
-// valuedOp is an operation with a value.
-type valuedOp struct {
-	batchOp
-	Value       *string `json:"value"`
-	ValueBase64 []byte  `json:"value_base64"`
-}
-
-// read takes an operation's fields into it, whose part v is.
-func (v *valuedOp) read(text json.RawMessage, into any) ([]byte, error) {
-	if err := strictly(text, into); err != nil {
-		return nil, err
-	}
-	return given("value", v.Value, v.ValueBase64)
-}
-
-// given is what stands in one of two fields. What was forgotten is not empty.
-func given(name string, plain *string, coded []byte) ([]byte, error) {
-	switch {
-	case coded != nil:
-		return coded, nil
-	case plain != nil:
-		return []byte(*plain), nil
-	}
-	return nil, fmt.Errorf("%q is missing", name)
-}
-
-// conditionalOp is what set and del have beside.
-type conditionalOp struct {
-	IfExists       bool    `json:"if_exists"`
-	IfVersion      *uint64 `json:"if_version"`
-	ReturnPrevious bool    `json:"return_previous"`
-}
-
-func (c *conditionalOp) options() (all []client.WriteOption) {
-	if c.IfExists {
-		all = append(all, client.IfExists())
-	}
-	if c.IfVersion != nil {
-		all = append(all, client.IfVersion(*c.IfVersion))
-	}
-	if c.ReturnPrevious {
-		all = append(all, client.ReturnPrevious())
-	}
-	return all
-}
-
-func parseSet(key []byte, text json.RawMessage) (client.Op, error) {
-	var s struct {
-		valuedOp
-		conditionalOp
-		TTLMillis   *int64  `json:"ttl_ms"`
-		KeepTTL     bool    `json:"keep_ttl"`
-		Lease       *string `json:"lease"`
-		LeaseBase64 []byte  `json:"lease_base64"`
-		IfAbsent    bool    `json:"if_absent"`
-	}
-	value, err := s.read(text, &s)
-	var opts []client.SetOption
-	for _, o := range s.options() {
-		opts = append(opts, o)
-	}
-	if s.TTLMillis != nil {
-		opts = append(opts, client.WithTTL(millis(*s.TTLMillis)))
-	}
-	if s.KeepTTL {
-		opts = append(opts, client.KeepTTL())
-	}
-	if lease, missing := given("lease", s.Lease, s.LeaseBase64); missing == nil {
-		opts = append(opts, client.WithLease(lease))
-	}
-	if s.IfAbsent {
-		opts = append(opts, client.IfAbsent())
-	}
-	return client.Set(key, value, opts...), err
-}
-
-// millis holds a number of milliseconds within what a Duration can say, 292 years: others would turn into something else.
-func millis(ms int64) time.Duration {
-	const most = math.MaxInt64 / int64(time.Millisecond)
-	return time.Duration(min(max(ms, -most), most)) * time.Millisecond
-}
-
-// parseOp reads an operation with the fields that its kind has, and no others.
-func parseOp(text json.RawMessage) (line batchOp, op client.Op, err error) {
-	if err := json.Unmarshal(text, &line); err != nil {
-		return line, op, err
-	}
-	key := line.key()
-	switch line.Op {
-	case "get":
-		return line, client.Get(key), strictly(text, new(batchOp))
-	case "persist":
-		return line, client.Persist(key), strictly(text, new(batchOp))
-	case "touch":
-		return line, client.Touch(key), strictly(text, new(batchOp))
-	case "set":
-		op, err = parseSet(key, text)
-		return line, op, err
-	case "del":
-		var d struct {
-			batchOp
-			conditionalOp
+func parseSteps(part string, texts []json.RawMessage) (ops []client.Op, steps []batchStep, err error) {
+	for i, text := range texts {
+		op, in, err := parseStep(text)
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s[%d]: %w", part, i, err)
 		}
-		err = strictly(text, &d)
-		var opts []client.DeleteOption
-		for _, o := range d.options() {
-			opts = append(opts, o)
-		}
-		return line, client.Delete(key, opts...), err
-	case "cas":
-		var c struct {
-			valuedOp
-			Old       *string `json:"old"`
-			OldBase64 []byte  `json:"old_base64"`
-		}
-		value, err := c.read(text, &c)
-		old, missing := given("old", c.Old, c.OldBase64)
-		return line, client.CompareAndSet(key, old, value), cmp.Or(err, missing)
-	case "incr":
-		i := struct {
-			batchOp
-			By int64 `json:"by"`
-		}{By: 1}
-		err = strictly(text, &i)
-		return line, client.Increment(key, i.By), err
-	case "append":
-		var v valuedOp
-		value, err := v.read(text, &v)
-		return line, client.Append(key, value), err
-	case "expire":
-		var e struct {
-			batchOp
-			TTLMillis int64 `json:"ttl_ms"`
-		}
-		err = strictly(text, &e)
-		return line, client.Expire(key, millis(e.TTLMillis)), err
+		ops, steps = append(ops, op.inBatch(in)), append(steps, batchStep{op, in.key})
 	}
-	return line, op, fmt.Errorf(`"op" is %q: want get, set, del, cas, incr, append, expire, persist or touch`, line.Op)
+	return ops, steps, nil
 }
 
-// batchLine is what one operation came to, in JSON.
+// parseStep reads an operation with the fields that its row declares, and no others.
+func parseStep(text json.RawMessage) (*operation, *input, error) {
+	m, err := parseObject(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	var name string
+	in := newInput(nil)
+	if err := cmp.Or(m.require("op"), take(m, "op", &name), m.require("key"), m.takeBytes("key", &in.key)); err != nil {
+		return nil, nil, err
+	}
+	op, err := operationNamed(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	var missing error
+	for _, o := range op.operands {
+		if o.required {
+			missing = cmp.Or(missing, m.require(o.member))
+		}
+		err = cmp.Or(err, o.decode(m, o.member, in))
+	}
+	return op, in, cmp.Or(err, m.noneLeft(), missing)
+}
+
+// batchLine is the result of one operation in JSON.
 type batchLine struct {
 	Op string `json:"op"`
 	records.Line
-	// Found is get's, Deleted del's, Number the sum of incr and append's length in bytes.
 	Found   *bool  `json:"found,omitempty"`
 	Deleted *bool  `json:"deleted,omitempty"`
 	Number  *int64 `json:"number,omitempty"`
 }
 
-func (a *app) printBatch(asJSON bool, b *batchFile, done client.BatchResult) error {
-	ops := b.thenLines
-	if !done.Met {
-		ops = b.elseLines
+// batchResult returns an operation's result as text, and adds to line what only this kind of result has.
+type batchResult func(r client.OpResult, line *batchLine) string
+
+func okResult(r client.OpResult, _ *batchLine) string { return valueOr(r, "OK") }
+
+func foundResult(r client.OpResult, line *batchLine) string {
+	line.Found = new(r.Value != nil)
+	return valueOr(r, "not found")
+}
+
+func deletedResult(r client.OpResult, line *batchLine) string {
+	if line.Deleted = &r.Deleted; r.Deleted {
+		return "deleted"
 	}
-	if !asJSON {
-		for i, r := range done.Results {
-			if err := a.print(printable(ops[i].key()) + "\t" + readableResult(ops[i].Op, r)); err != nil {
-				return err
-			}
-		}
-		return nil
+	return "not found"
+}
+
+func numberResult(r client.OpResult, line *batchLine) string {
+	line.Number = &r.Number
+	return strconv.FormatInt(r.Number, 10)
+}
+
+func valueOr(r client.OpResult, otherwise string) string {
+	if r.Value == nil {
+		return otherwise
+	}
+	return printable(r.Value.Value)
+}
+
+func (a *app) printBatch(asJSON bool, b *batchFile, done client.BatchResult) error {
+	steps := b.thenSteps
+	if !done.Met {
+		steps = b.elseSteps
 	}
 	lines := make([]batchLine, len(done.Results))
 	for i, r := range done.Results {
-		l := batchLine{Op: ops[i].Op, Line: records.NewLine(records.Record{Key: ops[i].key()})}
-		l.Value = nil
+		op, key := steps[i].op, steps[i].key
+		lines[i] = batchLine{Op: op.name, Line: records.NewLine(records.Record{Key: key})}
+		lines[i].Value = nil
 		if v := r.Value; v != nil {
-			l.Line = records.NewLine(records.Record{Key: ops[i].key(), Value: v.Value, Version: v.Version, TTL: v.TTL})
+			lines[i].Line = records.NewLine(records.Record{Key: key, Value: v.Value, Version: v.Version, TTL: v.TTL})
 		}
-		switch ops[i].Op {
-		case "get":
-			found := r.Value != nil
-			l.Found = &found
-		case "del":
-			l.Deleted = &r.Deleted
-		case "incr", "append":
-			l.Number = &r.Number
+		if text := op.result(r, &lines[i]); !asJSON {
+			if err := a.print(printable(key) + "\t" + text); err != nil {
+				return err
+			}
 		}
-		lines[i] = l
+	}
+	if !asJSON {
+		return nil
 	}
 	return a.printJSON(struct {
-		Met     bool        `json:"met"`
-		Version uint64      `json:"version"`
-		Results []batchLine `json:"results"`
-
-		Token client.ReadToken `json:"token,omitempty"`
+		Met     bool             `json:"met"`
+		Version uint64           `json:"version"`
+		Results []batchLine      `json:"results"`
+		Token   client.ReadToken `json:"token,omitempty"`
 	}{done.Met, done.Version, lines, done.Token()})
-}
-
-// readableResult is what the command of that name would print.
-func readableResult(op string, r client.OpResult) string {
-	switch {
-	case op == "incr" || op == "append":
-		return strconv.FormatInt(r.Number, 10)
-	case op == "del" && r.Deleted:
-		return "deleted"
-	case r.Value != nil:
-		return printable(r.Value.Value)
-	case op == "get" || op == "del":
-		return "not found"
-	}
-	return "OK"
 }

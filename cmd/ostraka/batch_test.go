@@ -47,11 +47,11 @@ func TestBatchCommand(t *testing.T) {
 			`{"met":true,"version":3,"results":[{"op":"incr","key":"{t}n","number":-2},{"op":"set","key":"{t}s"},{"op":"persist","key":"{t}s"}],"token":"…"}` + "\n", ""},
 		{`{"then": [{"op": "incr", "key": "{t}n"}, {"op": "incr", "key": "{t}s"}]}`, "-f -", exitError, "", `then[1], key "{t}s": value is not an integer`},
 		{`{"then": [{"op": "incr", "key": "{t}n"}, {"op": "incr", "key": "n"}]}`, "-f -", exitUsage, "", "keys of different slots"},
-		{`{"then": [{"op": "expire", "key": "{t}n"}]}`, "-f -", exitUsage, "", "ttl: must be from 1ms"},
+		{`{"then": [{"op": "expire", "key": "{t}n"}]}`, "-f -", exitUsage, "", `"ttl_ms" is missing`},
 		{`{"then": [{"op": "get", "key": "{t}n"}]}`, "-f -", 0, "{t}n\t-2\n", ""},
 		{`{"then": [{"op": "set", "key": "{t}h", "value": "", "lease": "{t}n"}, {"op": "del", "key": "{t}n"}, {"op": "get", "key": "{t}h"}]}`, "-f -", 0,
 			"{t}h\tOK\n{t}n\tdeleted\n{t}h\tnot found\n", ""},
-		{`{"then": [{"op": "set", "key": "{t}y", "value": "", "ttl_ms": 18446744073710}, {"op": "get", "key": "{t}y"}]}`, "-f - --json", 0,
+		{`{"then": [{"op": "set", "key": "{t}y", "value": "", "ttl_ms": 9223372036854}, {"op": "get", "key": "{t}y"}]}`, "-f - --json", 0,
 			`{"met":true,"version":5,"results":[{"op":"set","key":"{t}y"},{"op":"get","key":"{t}y","value":"","version":5,"ttl_ms":9223372036854,"found":true}],"token":"…"}` + "\n", ""},
 		{"{\"then\": [{\"op\": \"del\", \"key\": \"caf\xe9\"}]}", "-f -", exitUsage, "", "not UTF-8"},
 	} {
@@ -61,4 +61,16 @@ func TestBatchCommand(t *testing.T) {
 			t.Errorf("%s%s\n got %d %q, stderr %q\nwant %d %q, %q", test.args, test.stdin, got.code, got.out, got.errOut, test.code, test.out, test.errOut)
 		}
 	}
+}
+
+func FuzzBatch(f *testing.F) {
+	f.Add(`{"if": [{"key": "a", "version": 1}], "then": [{"op": "set", "key": "a", "value_base64": "/w==", "ttl_ms": 5}]}`)
+	f.Add(`{"else": [null, {"op": "expire", "key": "a", "ttl_ms_base64": ""}]}`)
+	f.Add(`{"then": [{"op": "expire", "key": "a", "ttl_ms_base64": ""}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		b, err := parseBatch([]byte(text))
+		if err == nil && (len(b.Then) != len(b.thenSteps) || len(b.Else) != len(b.elseSteps)) {
+			t.Errorf("%+v", b)
+		}
+	})
 }

@@ -12,15 +12,8 @@ import (
 
 // keyValue is what commands need of a cluster: a *client.Client, or a test's stand-in.
 type keyValue interface {
-	Get(ctx context.Context, key []byte, opts ...client.ReadOption) (client.Value, error)
+	keyOperations
 	TTL(ctx context.Context, key []byte, opts ...client.ReadOption) (client.KeyInfo, error)
-	Set(ctx context.Context, key, value []byte, opts ...client.SetOption) (client.SetResult, error)
-	CompareAndSet(ctx context.Context, key, old, new []byte) (uint64, error)
-	Increment(ctx context.Context, key []byte, delta int64) (client.IncrementResult, error)
-	Append(ctx context.Context, key, value []byte) (client.AppendResult, error)
-	Expire(ctx context.Context, key []byte, ttl time.Duration) (uint64, error)
-	Persist(ctx context.Context, key []byte) (uint64, error)
-	Touch(ctx context.Context, key []byte) (uint64, error)
 	MultiGet(ctx context.Context, keys [][]byte, opts ...client.ReadOption) []client.GetResult
 	MultiSet(ctx context.Context, items []client.SetItem) []error
 	MultiDelete(ctx context.Context, keys [][]byte) ([]client.DeleteResult, []error)
@@ -39,9 +32,14 @@ type connection struct {
 	timeout   time.Duration
 }
 
+// options make a client wait, within the timeout, for nodes that are starting.
+func (c *connection) options() []client.Option {
+	return []client.Option{client.WithTimeout(c.timeout), client.WithWaitForReady()}
+}
+
 // connect reaches a cluster through the client library.
 func connect(ctx context.Context, c connection) (keyValue, error) {
-	cl, err := client.New(ctx, c.endpoints, client.WithTimeout(c.timeout))
+	cl, err := client.New(ctx, c.endpoints, c.options()...)
 	if err != nil {
 		return nil, err
 	}
@@ -68,9 +66,9 @@ func (c *connection) bounded(ctx context.Context) (context.Context, context.Canc
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// admin reaches a cluster's nodes for what is not about keys. The timeout is for the whole command; end closes the connections.
+// admin connects for a cluster command. The timeout is for the whole command; end closes the connections.
 func (c *connection) admin(ctx context.Context) (bounded context.Context, admin *client.Admin, end func(), err error) {
-	if admin, err = client.NewAdmin(c.endpoints); err != nil {
+	if admin, err = client.NewAdmin(c.endpoints, c.options()...); err != nil {
 		return nil, nil, nil, err
 	}
 	bounded, cancel := c.bounded(ctx)

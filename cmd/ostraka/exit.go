@@ -97,13 +97,29 @@ func exitOf(err error) (code int, next string) {
 	if _, ok := errors.AsType[*bench.ConfigError](err); ok {
 		return exitUsage, "`ostraka bench --help` lists the flags"
 	}
+	code = exitError
 	for _, row := range exits {
 		if errors.Is(err, row.err) {
-			return row.code, row.next
+			code, next = row.code, row.next
+			break
 		}
 	}
-	return exitError, ""
+	if hinted, ok := errors.AsType[hintedError](err); ok {
+		next = hinted.hint
+	}
+	return code, next
 }
+
+// hintedError is an error whose next step is not the one in the table.
+type hintedError struct {
+	error
+	hint string
+}
+
+func (e hintedError) Unwrap() error { return e.error }
+
+// errPartlyDone keeps a command that failed midway from claiming that nothing was changed.
+var errPartlyDone = hintedError{errors.New("only partly done"), "the command is safe to repeat"}
 
 // report prints an error as one line on what happened and one on what to do next, and returns the exit code.
 func (a *app) report(err error) int {

@@ -30,6 +30,29 @@ func (a *app) newProgress(what string, bytes int64) *progress {
 	)}
 }
 
+// newCounter is the progress of a job that counts keys, and does not know how many there are.
+func (a *app) newCounter(what string) *progress {
+	if !a.progress {
+		return &progress{}
+	}
+	return &progress{bar: progressbar.NewOptions64(-1,
+		progressbar.OptionSetWriter(unescaped(a.err)),
+		progressbar.OptionSetDescription(what),
+		progressbar.OptionShowCount(),
+		progressbar.OptionShowIts(),
+		progressbar.OptionSetItsString("keys"),
+		progressbar.OptionSetSpinnerChangeInterval(0), // no goroutine that draws after end
+		progressbar.OptionThrottle(100*time.Millisecond),
+	)}
+}
+
+// count says how many keys a counter's job has done.
+func (p *progress) count(keys int64) {
+	if p.bar != nil {
+		p.bar.Set64(keys)
+	}
+}
+
 // at says where the job is: bytes done, and records.
 func (p *progress) at(bytes, records int64) {
 	if p.bar == nil {

@@ -10,11 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/peterh/liner"
+
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
-func TestReplObeys(t *testing.T) {
+func TestReplRunsScripts(t *testing.T) {
 	tests := []struct {
 		lines string
 		code  int
@@ -28,9 +30,13 @@ func TestReplObeys(t *testing.T) {
 		{lines: "incr a 4\nquit\nget a\n", out: "5\n"},
 		{lines: "incr a -3\nget none\nget a\n", code: exitNotFound, out: "-2\n", errOut: "ostraka: none: key not found\n  in line 2: get none\n"},
 		{lines: "get 'open\n", code: exitUsage, errOut: "in line 1"},
+		{lines: "\ufeffSET b 2\r\nGet b\r\nostraka get a\r\nQUIT\r\nget a\r\n", out: "OK\n2\n1\n"},
+		{lines: "set b caf\xe9\nget b", out: "OK\ncaf\xe9"},
+		{lines: "Server\n", code: exitUsage, errOut: "not available in the repl"},
+		{lines: "incr a 9223372036854775808\n", code: exitUsage, errOut: "fits in 64 bits"},
 		{lines: "nonsense\n", code: exitUsage, errOut: `unknown command "nonsense"`},
-		{lines: "repl\n", code: exitUsage, errOut: "this is it already"},
-		{lines: "set a -\nget a\n", code: exitUsage, errOut: "ostraka: reading the value from stdin: the commands themselves come from there\n"},
+		{lines: "repl\n", code: exitUsage, errOut: "repl is not available in the repl"},
+		{lines: "set a -\nget a\n", code: exitUsage, errOut: "ostraka: reading the value from stdin: the repl is reading its commands from stdin\n"},
 	}
 	for _, test := range tests {
 		f := newFake()
@@ -60,40 +66,92 @@ func TestReplConnections(t *testing.T) {
 	}
 }
 
-func TestReplCompletion(t *testing.T) {
-	var shown []string
-	c := completer{root: (&app{}).newRoot(), show: func(names []string) { shown = names },
-		keys: func(prefix string) []string {
-			if prefix == "odd" {
-				return nil
-			}
-			return []string{"user:1", "user:2", "user:20"}
-		}}
-	for _, test := range []struct{ line, want string }{
-		{"inc", "incr "},
-		{"g", "get "},
-		{"get us", "get user:"},
-		{"get user:1", "get user:1 "},
-		{"get odd", "get odd"},
-		{"set user:1", "set user:1 "},
-		{"set user:1 v --if-a", "set user:1 v --if-absent "},
-		{"cluster sta", "cluster status "},
-		{"nonsense x", "nonsense x"},
-		{"", ""},
-	} {
-		if got, pos, ok := c.key(test.line, len(test.line), '\t'); got != test.want || pos != len(got) || !ok {
-			t.Errorf("%q became %q, the cursor at %d; want %q", test.line, got, pos, test.want)
+// recreated is a cluster that took the place of another.
+type recreated struct{ *fakeCluster }
+
+func (recreated) ClusterID() string { return "new" }
+
+func TestReplRefusesARecreatedCluster(t *testing.T) {
+	f := newFake()
+	r := &repl{app: &app{connect: f.connect}, kv: recreated{f}}
+	if _, err := r.connect(t.Context(), connection{timeout: time.Second}); !errors.Is(err, client.ErrWrongCluster) ||
+		f.connections != 0 {
+		t.Errorf("%v, %d connections open", err, f.connections)
+	}
+}
+
+func TestReplHelpListsWhatItCanDo(t *testing.T) {
+	got := newFake().ostraka(t, "HELP\nhelp set\n", nil, "repl")
+	for _, name := range notInRepl {
+		if strings.Contains(got.out, "\n  "+name+" ") {
+			t.Errorf("help lists %s", name)
 		}
 	}
-	if !slices.Contains(shown, "scan") {
-		t.Errorf("at an empty line: %v", shown)
+	for _, want := range []string{"\n  get ", "\n  exit ", "\n  set KEY VALUE", "\n  set greeting hello", `"help COMMAND"`} {
+		if !strings.Contains(got.out, want) || strings.Contains(got.out, "photo.jpg") {
+			t.Fatalf("want %q, and no redirection, in\n%s", want, got.out)
+		}
 	}
-	if got, pos, _ := c.key("get us --json", 6, '\t'); got != "get user: --json" || pos != 9 {
-		t.Errorf("within a line: %q, %d", got, pos)
+}
+
+func TestReplCompletion(t *testing.T) {
+	c := completer{root: (&app{}).replRoot(nil), keys: func(string) []string {
+		return []string{"user:1", "user:2", "user:20", "日本語", "two words", "twofold", "x\x1b[2J\u009b"}
+	}}
+	for line, want := range map[string]string{
+		"inc":                 "incr ",
+		"GE":                  "get ",
+		"help sca":            "help scan ",
+		"serv":                "serv",
+		"GET us":              "GET user:",
+		"get user:1":          "get user:1 ",
+		"get odd":             "get odd",
+		"mget 日本語 日":          "mget 日本語 日本語 ",
+		"get 'two ":           "get 'two words' ",
+		"get tw":              "get $'two",
+		"get $'twof":          "get twofold ",
+		"get x":               `get $'x\x1b[2J\u009b' `,
+		"set user:1 v --if-a": "set user:1 v --if-absent ",
+		"cluster sta":         "cluster status ",
+		"nonsense x":          "nonsense x",
+		"":                    "",
+	} {
+		head, choices, tail := c.complete(line+" rest", len([]rune(line)))
+		got := line
+		if len(choices) > 0 {
+			got = head + commonPrefix(choices)
+		}
+		if got != want || tail != " rest" {
+			t.Errorf("%q became %q and %q, want %q", line, got, tail, want)
+		}
 	}
-	if _, _, ok := c.key("get", 3, 'x'); ok {
-		t.Error("a letter is taken for a completion")
+}
+
+func TestSplitWords(t *testing.T) {
+	for line, want := range map[string][]string{
+		` a  'b c' "d \"e\"" f\ g ''`:  {"a", "b c", `d "e"`, "f g", ""},
+		`a#b "C:\temp" '\n' # comment`: {"a#b", `C:\temp`, `\n`},
+		`$'\n\xff\u00e9\'' $5`:         {"\n\xffé'", "$5"},
+		`'open`:                        nil,
+		`$'\q'`:                        nil,
+	} {
+		if got, err := splitWords(line); !slices.Equal(got, want) || (err != nil) != (want == nil) {
+			t.Errorf("%s: got %q, %v", line, got, err)
+		}
 	}
+}
+
+func FuzzQuoteWord(f *testing.F) {
+	for _, seed := range []string{"", "plain", `it's "\`, "\x1b\xff\u009b", "#", `$'`, `\"'`} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, word string) {
+		splitWords(word) // must not panic
+		quoted := quoteWord(word)
+		if got, err := splitWords(quoted); err != nil || !slices.Equal(got, []string{word}) || !isPrintable(quoted) {
+			t.Errorf("%q was quoted as %s and read as %q, %v", word, quoted, got, err)
+		}
+	})
 }
 
 // Tab adds what all keys have in common, not only those that it would show.
@@ -120,34 +178,31 @@ func TestReplCompletionOfManyKeys(t *testing.T) {
 
 func TestHistory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "history")
-	h, err := openHistory(path)
-	if err != nil {
+	if err := os.WriteFile(path, []byte("get \x1b[2J\nget \u009b\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"get a", "get a", " secret", "", "set b 1"} {
-		h.Add(line)
+	reopen := func(add ...string) []string {
+		saved, h, err := openHistory(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer h.close()
+		for _, line := range add {
+			h.add(line)
+		}
+		return saved
 	}
-	h.close()
-	if h, err = openHistory(path); err != nil || h.Len() != 2 || h.At(0) != "set b 1" || h.At(1) != "get a" {
-		t.Errorf("%v, %v", h.lines, err)
+	reopen("get a", "get a", " secret", "", "set b 1")
+	if got := reopen(slices.Repeat([]string{"one", "two"}, liner.HistoryLimit)...); !slices.Equal(got, []string{"get a", "set b 1"}) {
+		t.Errorf("got %q", got)
 	}
-	for range historyLinesMax {
-		h.Add("one")
-		h.Add("two")
+	if got := reopen(); len(got) != liner.HistoryLimit || got[len(got)-1] != "two" {
+		t.Errorf("got %d lines", len(got))
 	}
-	h.close()
-	if h, err = openHistory(path); err != nil || h.Len() != historyLinesMax || h.At(0) != "two" {
-		t.Errorf("%d lines, %v", h.Len(), err)
-	}
-	h.close()
-	if text, err := os.ReadFile(path); err != nil || strings.Count(string(text), "\n") != historyLinesMax {
+	if text, err := os.ReadFile(path); err != nil || strings.Count(string(text), "\n") != liner.HistoryLimit {
 		t.Errorf("%d lines in the file, %v", strings.Count(string(text), "\n"), err)
 	}
-	if h, err = openHistory(""); err != nil || h.file != nil {
-		t.Errorf("without a file: %v, %v", h, err)
+	if _, h, err := openHistory(t.TempDir()); err == nil || !h.add("still usable") {
+		t.Errorf("a directory as the file: %v", err)
 	}
-	if h, err = openHistory(t.TempDir()); err == nil || h == nil {
-		t.Error("a folder was taken for a file")
-	}
-	h.Add("usable")
 }

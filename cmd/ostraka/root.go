@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // app is the surroundings of a command: everything that a test replaces.
@@ -105,10 +102,12 @@ Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoint
 			root.AddCommand(c)
 		}
 	}
-	add(groupCluster, a.serverCommand(), a.devCommand(), a.clusterCommand(), a.hotkeysCommand(), a.recoverCommand())
-	add(groupData, a.getCommand(), a.setCommand(), a.delCommand(), a.incrCommand(), a.casCommand(), a.appendCommand(),
-		a.ttlCommand(), a.expireCommand(), a.persistCommand(), a.touchCommand(), a.batchCommand(),
-		a.lockCommand(), a.mgetCommand(), a.scanCommand(), a.watchCommand(), a.importCommand(), a.exportCommand(), a.replCommand())
+	add(groupCluster, a.serverCommand(), a.devCommand(), a.clusterCommand(), a.pingCommand(), a.hotkeysCommand(),
+		a.recoverCommand())
+	add(groupData, a.operationCommands()...)
+	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
+		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),
+		a.replCommand())
 	add(groupTools, a.benchCommand(), a.walCommand(), a.versionCommand())
 	root.SetHelpCommandGroupID(groupTools)
 	root.SetCompletionCommandGroupID(groupTools)
@@ -116,30 +115,8 @@ Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoint
 	return root
 }
 
-func explainFlagError(cmd *cobra.Command, err error) error {
-	switch missing, ok := errors.AsType[*pflag.NotExistError](err); {
-	case ok && missing.GetSpecifiedShortnames() != "":
-		return fmt.Errorf("%w; a key or value that begins with a dash comes after --", err)
-	case ok && missing.GetSpecifiedName() == "prefix" && cmd.GroupID == groupData:
-		return fmt.Errorf("%w; scan, watch and export take a prefix as their argument", err)
-	}
-	return err
-}
-
 // help is what a command that only holds others does.
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
-
-// noSuchCommand is the Args of a command that only holds others.
-func noSuchCommand(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	cmd.SuggestionsMinimumDistance = 2
-	if alike := cmd.SuggestionsFor(args[0]); len(alike) > 0 {
-		return fmt.Errorf("unknown command %q: did you mean %s?", args[0], strings.Join(alike, " or "))
-	}
-	return fmt.Errorf("unknown command %q", args[0])
-}
 
 // prepare adds what all commands share: the syntax of numbers, and settings that are applied before their own code.
 func (a *app) prepare(cmd *cobra.Command) {
@@ -147,7 +124,7 @@ func (a *app) prepare(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil && !cmd.HasSubCommands() {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
 			if err := check(cmd, args); err != nil {
-				return fmt.Errorf("%w: %s", err, usageLine(cmd))
+				return fmt.Errorf("%w; usage: %s", err, usageLine(cmd))
 			}
 			return nil
 		}
@@ -167,45 +144,4 @@ func (a *app) prepare(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
 		a.prepare(c)
 	}
-}
-
-// protectNegative lets `incr K -5` and `cas K -5 -6 --json` mean what they say: without the "--" that it inserts, -5 would be a flag. The flags behind it
-// come before it.
-func protectNegative(root *cobra.Command, args []string) []string {
-	if len(args) < 3 || !slices.Contains([]string{"incr", "set", "append", "cas"}, args[0]) || slices.Contains(args, "--") {
-		return args
-	}
-	before, behind, key := args[:1:1], []string{"--"}, false
-	for i := 1; i < len(args); i++ {
-		arg := args[i]
-		dash := len(arg) > 1 && arg[0] == '-'
-		number := dash && arg[1] >= '0' && arg[1] <= '9'
-		switch {
-		case number && !key:
-			return args // more likely the key was forgotten
-		case number || !dash && len(behind) > 1:
-			behind = append(behind, arg)
-		case dash && wantsValue(root, args[0], arg) && i+1 < len(args):
-			i++
-			before = append(before, arg, args[i])
-		default:
-			before = append(before, arg)
-			key = key || !dash
-		}
-	}
-	if len(behind) == 1 {
-		return args
-	}
-	return append(before, behind...)
-}
-
-// wantsValue tells whether what follows an argument of a command is the value of a flag: of --ttl, but not of --json or --ttl=5s.
-func wantsValue(root *cobra.Command, command, arg string) bool {
-	name, long := strings.CutPrefix(arg, "--")
-	cmd, _, err := root.Find([]string{command})
-	if !long || err != nil {
-		return false
-	}
-	flag := cmd.Flag(name)
-	return flag != nil && flag.NoOptDefVal == ""
 }

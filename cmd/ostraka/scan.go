@@ -5,68 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
 )
-
-func (a *app) mgetCommand() *cobra.Command {
-	var k keyFlags
-	var r readFlags
-	var asJSON bool
-	cmd := &cobra.Command{
-		Use:   "mget KEY…",
-		Short: "Print several keys with their values",
-		Long: `Prints a line "key<TAB>value" for each key that exists, in the order given, or a JSON line with --json. What a line
-of text could not hold is printed as a quoted string. Keys that do not exist are named on stderr, and the exit code
-is 3. Each key is read at its own moment.`,
-		Example: "  ostraka mget a b c\n  ostraka mget a b c --json",
-		Args:    cobra.MinimumNArgs(1),
-	}
-	k.add(cmd)
-	r.add(cmd)
-	addJSON(cmd, &asJSON)
-	return a.keyCommand(cmd, func(args []string) (call, error) {
-		keys, err := k.keys(args)
-		options, levelErr := r.options()
-		return func(ctx context.Context, kv keyValue) error {
-			return a.printResults(asJSON, keys, kv.MultiGet(ctx, keys, options...))
-		}, errors.Join(err, levelErr)
-	})
-}
-
-func (a *app) printResults(asJSON bool, keys [][]byte, results []client.GetResult) error {
-	out := bufio.NewWriter(a.out)
-	var errs []error
-	for i, result := range results {
-		if result.Err != nil {
-			errs = append(errs, about(keys[i], result.Err))
-			continue
-		}
-		if err := printItem(out, asJSON, keys[i], result.Value); err != nil {
-			return err
-		}
-	}
-	return mostTelling(append(errs, out.Flush()))
-}
-
-// mostTelling joins errors so that a failure decides the exit code, and a missing key only where nothing failed.
-func mostTelling(errs []error) error {
-	var missing, failed error
-	for _, err := range errs {
-		if errors.Is(err, client.ErrNotFound) {
-			missing = errors.Join(missing, err)
-		} else {
-			failed = errors.Join(failed, err)
-		}
-	}
-	if failed != nil {
-		return failed
-	}
-	return missing
-}
 
 func (a *app) scanCommand() *cobra.Command {
 	var k keyFlags
@@ -76,24 +21,25 @@ func (a *app) scanCommand() *cobra.Command {
 	var after string
 	cmd := &cobra.Command{
 		Use:   "scan [PREFIX]",
-		Short: "Print keys in order, with their values",
-		Long: `Prints the keys that begin with PREFIX, or all, in the order of their bytes: a line "key<TAB>value" each, or a JSON
-line with --json. What a line of text could not hold is printed as a quoted string. Pages are read at their own
-moments, the whole is no snapshot; a key that exists throughout is printed exactly once. With --consistent all keys of a
-shard are shown as they were at one moment; if it can't be kept to the end, the exit code is 5.`,
+		Short: "Print keys with a prefix and their values, in order",
+		Long: `Prints the keys that begin with PREFIX, or all keys, in byte order: a line "key<TAB>value" each, or a JSON line
+with --json. Keys and values with unprintable characters are quoted. PREFIX has no wildcards; "ostraka keys" takes a pattern.
+
+A scan is not a snapshot, but a key that exists throughout is printed exactly once. With --consistent each shard is read from
+one snapshot; if that expires before the scan ends, the exit code is 5.`,
 		Example: `  ostraka scan user: --limit 10
   ostraka scan user: --limit 10 --after user:1041
   ostraka scan account: --consistent
   ostraka scan --keys-only`,
-		Args: cobra.MaximumNArgs(1),
+		Args: argumentCount(0, 1),
 	}
 	k.add(cmd)
 	r.add(cmd)
 	addJSON(cmd, &asJSON)
-	cmd.Flags().IntVar(&limit, "limit", 0, "end after `n` keys; 0: no limit")
-	cmd.Flags().StringVar(&after, "after", "", "begin behind this `key`")
-	cmd.Flags().BoolVar(&keysOnly, "keys-only", false, "print no values")
-	cmd.Flags().BoolVar(&consistent, "consistent", false, "show each shard as it was at one moment")
+	cmd.Flags().IntVar(&limit, "limit", 0, "stop after `n` keys")
+	cmd.Flags().StringVar(&after, "after", "", "start after this `key`")
+	cmd.Flags().BoolVar(&keysOnly, "keys-only", false, "do not print values")
+	cmd.Flags().BoolVar(&consistent, "consistent", false, "read each shard from one snapshot")
 	return a.longCommand(cmd, func(args []string) (call, error) {
 		if limit < 0 {
 			return nil, usagef("--limit must not be negative")
@@ -107,18 +53,70 @@ shard are shown as they were at one moment; if it can't be kept to the end, the 
 			options = append(options, client.Consistent())
 		}
 		return func(ctx context.Context, kv keyValue) error {
-			out := bufio.NewWriter(a.out)
-			for item, err := range kv.Scan(ctx, keys, options...) {
-				if err != nil {
-					return errors.Join(err, out.Flush())
-				}
-				if err := printScanned(out, asJSON, keysOnly, item); err != nil {
-					return err
-				}
+			found, err := a.printScan(kv.Scan(ctx, keys, options...), asJSON, keysOnly)
+			if hint := globHint(keys.Start, "scan"); err == nil && !found && hint != "" {
+				a.say("no key begins with %s; %s", printable(keys.Start), hint)
 			}
-			return out.Flush()
+			return err
 		}, err
 	})
+}
+
+func (a *app) keysCommand() *cobra.Command {
+	var r readFlags
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "keys [PATTERN]",
+		Short: "List the keys that match a pattern",
+		Long: `Lists the keys that match PATTERN, or all keys, in byte order. As in Redis, * matches any text, ? any one
+character and [a-c] one of a set, and a backslash escapes the next character. Quote the pattern in a shell.
+
+It scans all keys that begin with the text before the first wildcard, page by page, and does not block other clients.`,
+		Example: "  ostraka keys\n  ostraka keys 'user:*'\n  ostraka keys '*:session' --json",
+		Args:    argumentCount(0, 1),
+	}
+	r.add(cmd)
+	addJSON(cmd, &asJSON)
+	return a.longCommand(cmd, func(args []string) (call, error) {
+		text := append(args, "*")[0]
+		pattern, err := parseGlob(text)
+		if err != nil {
+			return nil, usagef("pattern %q: %w", text, err)
+		}
+		keys, options, err := scanOf(new(keyFlags), &r, []string{pattern.prefix}, "")
+		if pattern.literal && text != "" {
+			keys = client.Key([]byte(pattern.prefix))
+		}
+		return func(ctx context.Context, kv keyValue) error {
+			matches := func(yield func(client.Item, error) bool) {
+				for item, err := range kv.Scan(ctx, keys, append(options, client.KeysOnly())...) {
+					if (err != nil || pattern.Match(item.Key)) && !yield(item, err) {
+						return
+					}
+				}
+			}
+			found, err := a.printScan(matches, asJSON, true)
+			if err == nil && !found && pattern.literal {
+				a.say("no key is exactly %s; for a prefix, try `ostraka keys %s`", printable(keys.Start), quoteWord(text+"*"))
+			}
+			return err
+		}, err
+	})
+}
+
+// printScan prints items up to the first error, and reports whether there were any.
+func (a *app) printScan(items iter.Seq2[client.Item, error], asJSON, keysOnly bool) (found bool, _ error) {
+	out := bufio.NewWriter(a.out)
+	for item, err := range items {
+		if err != nil {
+			return found, errors.Join(err, out.Flush())
+		}
+		found = true
+		if err := printScanned(out, asJSON, keysOnly, item); err != nil {
+			return found, err
+		}
+	}
+	return found, out.Flush()
 }
 
 // scanOf is what a scan's or export's arguments ask for.

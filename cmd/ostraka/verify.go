@@ -43,7 +43,7 @@ Exits with 0 if all replicas are equal, 1 if some differ, and 5 if none differ b
 	cmd.Flags().UintSliceVar(&shards, "shard", nil, "compare only this shard; repeatable")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		admin, err := client.NewAdmin(c.endpoints, client.WithTimeout(c.timeout))
+		admin, err := client.NewAdmin(c.endpoints, c.options()...)
 		if err != nil {
 			return err
 		}

@@ -38,26 +38,25 @@ func (a *app) watchCommand() *cobra.Command {
 	var limit int
 	cmd := &cobra.Command{
 		Use:   "watch [PREFIX]",
-		Short: "Print changes of keys as they are made",
-		Long: `Prints the changes of the keys that begin with PREFIX, or of all, from now on: each once, those of a key in order. A line is
-"set<TAB>key<TAB>value", "delete<TAB>key" or "expire<TAB>key", or a JSON line with --json. What a line of text could not hold is
-printed as a quoted string. It goes on over failures of nodes, until Ctrl-C or SIGTERM ends it, with exit code 0.
+		Short: "Print changes to keys as they happen",
+		Long: `Prints every change to the keys that begin with PREFIX, or to all keys, exactly once and in order for each key.
+A line is "set<TAB>key<TAB>value", "delete<TAB>key" or "expire<TAB>key", or JSON with --json. Keys and values with
+unprintable characters are quoted. The watch survives node failures. Ctrl-C or SIGTERM ends it with exit code 0.
 
-The token on stderr, at the beginning and at the end, and in every JSON line, says where to go on: --from TOKEN prints what came
-after it. Nodes hold the latest changes only. If those asked for are not held any more, the exit code is 1, and the token on
-stderr says from where on they are.`,
+A resume token is printed on stderr at the start and end, and in every JSON line: --from TOKEN continues after it. Nodes keep
+only recent changes. If the token is too old, the exit code is 1 and stderr has the oldest token that still works.`,
 		Example: `  ostraka watch user:
   ostraka watch --key config --previous --json
   ostraka watch user: --from AWVx…`,
-		Args: cobra.MaximumNArgs(1),
+		Args: argumentCount(0, 1),
 	}
 	k.add(cmd)
 	addJSON(cmd, &asJSON)
 	flags := cmd.Flags()
-	flags.BoolVar(&exact, "key", false, "the argument is a key, not a prefix")
-	flags.BoolVar(&previous, "previous", false, "print the value before, too")
-	flags.StringVar(&from, "from", "", "go on behind this `token` of an earlier watch")
-	flags.IntVar(&limit, "limit", 0, "end after `n` changes; 0: no limit")
+	flags.BoolVar(&exact, "key", false, "watch one key instead of a prefix")
+	flags.BoolVar(&previous, "previous", false, "also print the previous value")
+	flags.StringVar(&from, "from", "", "resume after this `token` of an earlier watch")
+	flags.IntVar(&limit, "limit", 0, "stop after `n` changes")
 	return a.longCommand(cmd, func(args []string) (call, error) {
 		keys, err := watchedKeys(&k, args, exact)
 		switch {
@@ -65,6 +64,9 @@ stderr says from where on they are.`,
 			return nil, err
 		case limit < 0:
 			return nil, usagef("--limit must not be negative")
+		}
+		if hint := globHint(keys.Start, "watch"); hint != "" && !exact && isTerminal(a.err) {
+			a.say("note: %s", hint)
 		}
 		var options []client.WatchOption
 		if previous {
@@ -98,7 +100,7 @@ func watchedKeys(k *keyFlags, args []string, exact bool) (client.KeyRange, error
 	case !exact:
 		return client.Prefix(key), nil
 	case len(key) == 0:
-		return client.KeyRange{}, usagef("a key is not empty")
+		return client.KeyRange{}, usagef("a key must not be empty")
 	}
 	return client.Key(key), nil
 }

@@ -28,8 +28,9 @@ func TestDevLogsOnlyJSON(t *testing.T) {
 	ofGRPC, ofNodes, exits := 0, 0, 0
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		var record struct {
-			Msg, Component, Node string
-			Endpoints            []string
+			Msg, Component string
+			Node           json.RawMessage
+			Endpoints      []string
 		}
 		if err := json.Unmarshal(lines.Bytes(), &record); err != nil {
 			t.Errorf("%v: %s", err, lines.Bytes())
@@ -46,7 +47,7 @@ func TestDevLogsOnlyJSON(t *testing.T) {
 			dev.Process.Signal(syscall.SIGTERM)
 		case record.Component == "grpc":
 			ofGRPC++
-		case record.Node != "":
+		case record.Node != nil:
 			ofNodes++
 		}
 	}
