@@ -2,55 +2,96 @@ package raftfsm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
-// raftLogger hands raft's messages, warnings and above, to slog.
+// raftLogger hands raft's messages to slog.
 func raftLogger(to *slog.Logger) hclog.Logger {
 	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Warn, Output: io.Discard})
 	logger.RegisterSink(slogSink{to: to})
 	return logger
 }
 
-// ofPeer are what raft says, again and again, of a peer that does not answer. transport warns once when the link
-// goes down; these would only bury that.
-var ofPeer = map[string]bool{
-	"failed to heartbeat to": true, "failed to appendEntries to": true, "failed to contact": true,
-	"failed to make requestVote RPC": true, "failed to make requestPreVote RPC": true,
-}
+// severities lowers the messages that raft logs as warnings or errors although nobody has to act on them.
+var severities = map[string]slog.Level{
+	// Repeated for as long as a peer does not answer. The transport warns once, when the link goes down.
+	"failed to heartbeat to":                  slog.LevelDebug,
+	"failed to appendEntries to":              slog.LevelDebug,
+	"failed to pipeline appendEntries":        slog.LevelDebug,
+	"failed to start pipeline replication to": slog.LevelDebug,
+	"failed to contact":                       slog.LevelDebug,
+	"failed to make requestVote RPC":          slog.LevelDebug,
+	"failed to make requestPreVote RPC":       slog.LevelDebug,
 
-// routine is what raft warns of in every election, planned ones and a cluster's first included.
-var routine = map[string]bool{
-	"heartbeat timeout reached, starting election": true, "rejecting pre-vote request since we have a leader": true,
-	"rejecting vote request since we have a leader": true, "Election timeout reached, restarting election": true,
+	// Part of any election.
+	"heartbeat timeout reached, starting election":                                                                   slog.LevelInfo,
+	"heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election": slog.LevelInfo,
+	"no known peers, aborting election":                                                                              slog.LevelInfo,
+	"not part of stable configuration, aborting election":                                                            slog.LevelInfo,
+	"Election timeout reached, restarting election":                                                                  slog.LevelInfo,
+	"duplicate requestVote from":                                                                                     slog.LevelInfo,
+	"rejecting pre-vote request since we have a leader":                                                              slog.LevelInfo,
+	"rejecting pre-vote request since our last term is greater":                                                      slog.LevelInfo,
+	"rejecting pre-vote request since our last index is greater":                                                     slog.LevelInfo,
+	"rejecting vote request since we have a leader":                                                                  slog.LevelInfo,
+	"rejecting vote request since our last term is greater":                                                          slog.LevelInfo,
+	"rejecting vote request since our last index is greater":                                                         slog.LevelInfo,
+	"peer has newer term, stopping replication":                                                                      slog.LevelInfo,
+	"new leader elected, stepping down":                                                                              slog.LevelInfo,
+
+	// Part of a follower's catching up.
+	"appendEntries rejected, sending older logs": slog.LevelDebug,
+	"previous log term mis-match":                slog.LevelDebug,
+	"skipping application of old log":            slog.LevelDebug,
+	"clearing log suffix":                        slog.LevelInfo,
+
+	// A transfer that breaks off is tried again. The leader logs each failure twice, the second time with this text.
+	"failed to install snapshot": slog.LevelWarn,
+	"failed to copy snapshot":    slog.LevelWarn,
+	"failed to send snapshot to": slog.LevelDebug,
+
+	// The scheduler logs the same error, unless the replica is stopping.
+	"failed to take snapshot": slog.LevelDebug,
 }
 
 // slogSink implements hclog.SinkAdapter.
 type slogSink struct{ to *slog.Logger }
 
 func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
-	severity := slog.LevelDebug
-	switch {
-	case ofPeer[msg]:
-	case routine[msg]:
-		severity = slog.LevelInfo
-	case level >= hclog.Error:
-		severity = slog.LevelError
-	case level == hclog.Warn:
-		severity = slog.LevelWarn
-	case level == hclog.Info:
-		severity = slog.LevelInfo
-	}
 	for i, arg := range args {
 		if format, ok := arg.(hclog.Format); ok { // hclog.Fmt: a lazy Printf
 			args[i] = hclogFormat(format)
 		}
 	}
-	s.to.Log(context.Background(), severity, msg, args...)
+	s.to.Log(context.Background(), severity(level, msg, args), msg, args...)
+}
+
+func severity(level hclog.Level, msg string, args []any) slog.Level {
+	if lowered, ok := severities[msg]; ok {
+		return lowered
+	}
+	// A missing entry is how a leader finds that a follower needs a snapshot, and a follower that it is behind. Where
+	// raft can't go on without the entry it also panics, or fails to start.
+	missing := slices.ContainsFunc(args, func(arg any) bool {
+		err, _ := arg.(error)
+		return errors.Is(err, raft.ErrLogNotFound)
+	})
+	switch {
+	case missing, level < hclog.Info:
+		return slog.LevelDebug
+	case level == hclog.Info:
+		return slog.LevelInfo
+	case level == hclog.Warn:
+		return slog.LevelWarn
+	}
+	return slog.LevelError
 }
 
 // hclogFormat renders hclog.Fmt's value.

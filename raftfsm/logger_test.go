@@ -1,0 +1,56 @@
+package raftfsm
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+)
+
+type lockedBuilder struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *lockedBuilder) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+// A restart, an election and a snapshot install are routine: nothing of them is a warning or an error.
+func TestRoutineEventsLogNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logged lockedBuilder
+		c := newTestCluster(t, 3, 3, 1, func(cfg *Config) {
+			cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil))
+			cfg.Snapshots.TrailingEntries = 1
+		})
+		away := c.leader(1)
+		away.mustSet(1, "k", "v")
+		away.stop()
+		lead := c.leader(1)
+		for i := range 3 {
+			for j := range 10 {
+				lead.mustSet(1, fmt.Sprint("k", i, j), "v")
+			}
+			if !lead.group(1).replica.current.Load().snapshot() {
+				t.Fatal("no snapshot")
+			}
+		}
+		away.restart()
+		c.converged(1)
+		logged.mu.Lock()
+		defer logged.mu.Unlock()
+		if !strings.Contains(logged.text.String(), "Installed remote snapshot") {
+			t.Errorf("no snapshot was installed:\n%s", &logged.text)
+		}
+		for line := range strings.Lines(logged.text.String()) {
+			if !strings.Contains(line, "level=INFO") {
+				t.Error(line)
+			}
+		}
+	})
+}
