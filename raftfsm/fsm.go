@@ -42,8 +42,6 @@ type fsm struct {
 	applied appliedIndex
 	// log has the data that is left out of large entries.
 	log *storage.Log
-	// before is told of entries that are about to be applied; may be nil.
-	before func([]*raft.Log)
 	// halt reports an error after which the replica must not go on. Called once.
 	halt func(error)
 	// halted is set on the FSM goroutine; after it nothing is applied, so the applied index stays true.
@@ -71,9 +69,6 @@ func (f *fsm) Apply(log *raft.Log) any { return f.ApplyBatch([]*raft.Log{log})[0
 // ApplyBatch implements raft.BatchingFSM. It gets commands and configurations; no-ops and barriers never
 // reach it, which is why waiting for an index goes through storage's LastVisible.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
-	if f.before != nil {
-		f.before(logs)
-	}
 	responses := make([]any, len(logs))
 	for i, log := range logs {
 		if f.halted {

@@ -205,7 +205,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	}
 	l := &life{replica: r, stores: stores, facade: facade, fsm: f}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	f.before, f.ctx = l.giveWay, l.ctx
+	f.ctx = l.ctx
 	l.raft, err = raft.NewRaft(config, l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots, facade)
 	if err != nil {
 		l.cancel()
