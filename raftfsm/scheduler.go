@@ -19,7 +19,7 @@ import (
 // scheduler is the one place of a node's periodic work: each job is a goroutine with its own beat, drawn
 // with a tenth of jitter so that nodes started together don't march in step.
 //
-//	snapshots  replicas whose log has grown enough, Snapshots.Parallel at once
+//	snapshots  replicas whose log has grown enough, Snapshots.Parallel at once; and those that have shrunk (shrink.go)
 //	expiry     shards led here that hold expired keys: small logged slices, at a share of a core (expiry.go)
 //	clocks     shards led here are compared with their voters' wall clocks (timekeeper.go)
 //	watchdog   groups stuck in one of raft's known ways are restarted inside the process
@@ -44,6 +44,8 @@ type scheduler struct {
 	// taken are the replicas' last snapshots, written the node's last writes. The snapshot job's goroutine only.
 	taken   map[*replica]taken
 	written lastWrite
+	// sizes are those of the shards' replicas. That job's goroutine only.
+	sizes map[*life]sizeTrend
 	// moveAfter is when a group whose leadership could not be moved may be tried again, by the host's clock. The
 	// balance job's goroutine only.
 	moveAfter map[*Group]time.Duration
@@ -195,14 +197,8 @@ func (s *scheduler) snapshots() {
 		places <- struct{}{}
 		running.Go(func() {
 			defer func() { <-places }()
-			var err error
-			if !short || l.raft.AppliedIndex() > l.snapshotIndex() { // a short disk asks at every beat
-				if err = l.raft.Snapshot().Error(); err == nil {
-					r.reread.Store(false)
-				}
-			}
-			if err != nil && l.ctx.Err() == nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !errors.Is(err, raft.ErrRaftShutdown) {
-				r.log.Error("snapshot failed; the log is kept", "error", err)
+			news := !short || l.raft.AppliedIndex() > l.snapshotIndex() // a full disk asks at every beat
+			if news && !l.snapshot() {
 				failed <- r
 			}
 			if !short {
@@ -218,6 +214,23 @@ func (s *scheduler) snapshots() {
 	for r := range failed {
 		delete(s.taken, r) // the next beat tries again, not the next LogBytes
 	}
+	s.shrink()
+}
+
+// snapshot writes one, and reports whether the replica has a snapshot of its state now.
+func (l *life) snapshot() (ok bool) {
+	err := l.raft.Snapshot().Error()
+	switch {
+	case err == nil:
+		l.replica.reread.Store(false)
+	case errors.Is(err, raft.ErrNothingNewToSnapshot):
+	default:
+		if l.ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) {
+			l.replica.log.Error("snapshot failed; the log is kept", "error", err)
+		}
+		return false
+	}
+	return true
 }
 
 // identicalInstallsMax is how often one snapshot may be installed in a row with nothing applied in between.

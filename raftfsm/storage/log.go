@@ -445,6 +445,29 @@ func (l *Log) Relieve(trailing uint64) error {
 	return nil
 }
 
+// DiskBytes is what the replica's snapshots and log entries take.
+func (l *Log) DiskBytes() int64 {
+	bytes := int64(l.entries.bytesAfter(0))
+	snapshots, _ := l.snapshots.List() // it never fails
+	for _, s := range snapshots {
+		bytes += s.Size
+	}
+	return bytes
+}
+
+// Shrink deletes all entries before the oldest kept snapshot, trailing ones too, and has the write-ahead log remove
+// the files that it holds for reuse.
+func (l *Log) Shrink() error {
+	defer l.node.wal.Shrink()
+	l.writing.take()
+	defer l.writing.give()
+	first, last := l.bounds()
+	if newest, ok := l.snapshots.newest(); first == 0 || !ok || newest.index > last {
+		return nil // in the last case raft is about to clear the log for an installed snapshot
+	}
+	return l.compact(first, last)
+}
+
 // compactTo deletes [first, to].
 func (l *Log) compactTo(first, to uint64) error {
 	if to < first {

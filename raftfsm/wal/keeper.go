@@ -65,7 +65,39 @@ func (l *Log) tidy() (full bool, err error) {
 	if err == nil {
 		err = l.clean()
 	}
+	if err == nil && l.shrinking.Swap(false) {
+		err = l.shrink()
+	}
 	return false, err
+}
+
+// Shrink has the log give back, soon, the disk space that it holds to make later writes cheaper.
+func (l *Log) Shrink() {
+	l.shrinking.Store(true)
+	signal(l.keep)
+}
+
+// shrink removes the oldest segments as long as next to nothing of them is needed, and the retired files.
+func (l *Log) shrink() error {
+	l.mu.Lock()
+	turns := len(l.segments) - 1
+	l.mu.Unlock()
+	for range turns {
+		l.mu.Lock()
+		oldest := l.segments[0]
+		worth := len(l.segments) > 1 && oldest.sealed && !oldest.stuck && oldest.live <= l.cfg.SegmentBytes/yieldPart
+		l.mu.Unlock()
+		if !worth {
+			break
+		}
+		if err := l.vacate(oldest); err != nil {
+			return err
+		}
+		if err := l.purge(); err != nil {
+			return err
+		}
+	}
+	return l.dropRetired()
 }
 
 // yieldPart of a segment is what may always be copied to free the oldest one while there is no room for another: votes and their

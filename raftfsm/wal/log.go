@@ -204,6 +204,7 @@ type Log struct {
 
 	// wake holds a token when the writer has something to do, keep when the keeper has.
 	wake, keep chan struct{}
+	shrinking  atomic.Bool   // see Shrink
 	closed     chan struct{} // closed when Close is done
 
 	// overtaken is a sync that is yet to come, in known-bad builds. The writer's.
