@@ -36,7 +36,8 @@ var exits = []struct {
 	next string
 }{
 	{errUsage, exitUsage, "run with --help for usage and examples"},
-	{ingest.ErrPatience, exitUnavailable, "nothing imported is lost: look at `ostraka cluster status`, then import again, with --resume if that is offered above"},
+	{ingest.ErrTimeout, exitUnavailable,
+		"check `ostraka cluster status`, then import again, with --resume if that is offered above"},
 	{client.ErrOutcomeUnknown, exitOutcomeUnknown, "the write may have been applied: read the key before you retry"},
 	{client.ErrWrongCluster, exitError,
 		"the cluster was re-created, or this is another one: check --endpoints, and start over without old tokens"},
@@ -66,20 +67,15 @@ var exits = []struct {
 	{client.ErrUnsupported, exitError, "run the same build on all nodes, then `ostraka cluster upgrade`"},
 	{client.ErrInvalid, exitUsage, "run with --help for usage and examples"},
 	{server.ErrConfig, exitUsage, "`ostraka server --help` lists the settings"},
-	{records.ErrFormat, exitUsage, "say it with --format jsonl, csv or tsv"},
-	{records.ErrColumn, exitUsage, "choose with --key-column and --value-column, or say --no-header if the first line is data"},
-	{records.ErrDelimiter, exitUsage, "as in --delimiter ';'"},
 	{records.ErrChanged, exitError, "import it from the beginning, without --resume"},
 	{ingest.ErrNoState, exitUsage, "import from the beginning, without --resume, or name the file with --state"},
-	{ingest.ErrState, exitUsage, "repeat the import as it was begun, or begin anew without --resume"},
+	{ingest.ErrState, exitUsage, "repeat the flags of the interrupted import, or start over without --resume"},
 	{ingest.ErrNoStateFile, exitUsage, "name another file with --state"},
 	{errInputTaken, exitUsage, "run this command outside the repl"},
 	{errRotten, exitError,
 		"the damaged replicas will not start, and are rebuilt from their peers: see docs/operations.md"},
 	{errDiffers, exitError,
 		"a replica that differs from the majority is replaced automatically; otherwise see docs/operations.md"},
-	{records.ErrMissing, exitError, "mend it, choose what to take with --key-column and --value-column, or leave such lines out with --on-error skip"},
-	{records.ErrLine, exitError, "mend it, or leave such lines out with --on-error skip"},
 	{dev.ErrPort, exitError, "choose other ports with --base-port, or stop what uses them"},
 	{dev.ErrLayout, exitUsage,
 		"repeat the flags that it was created with, choose another --data-dir, or remove the directory"},
@@ -96,6 +92,11 @@ func exitOf(err error) (code int, next string) {
 	}
 	if _, ok := errors.AsType[*bench.ConfigError](err); ok {
 		return exitUsage, "`ostraka bench --help` lists the flags"
+	}
+	if bad, ok := errors.AsType[*records.FileError](err); ok && bad.Usage {
+		return exitUsage, bad.Hint
+	} else if ok {
+		return exitError, bad.Hint
 	}
 	code = exitError
 	for _, row := range exits {

@@ -49,7 +49,7 @@ func TestExitCodes(t *testing.T) {
 		// Where several things went wrong, the one that the caller must know first.
 		{errors.Join(client.ErrNotFound, client.ErrOutcomeUnknown), 6},
 		{errors.Join(client.ErrUnavailable, client.ErrOutcomeUnknown), 6},
-		{fmt.Errorf("%w: %w", ingest.ErrPatience, client.ErrOutcomeUnknown), 5},
+		{fmt.Errorf("%w: %w", ingest.ErrTimeout, client.ErrOutcomeUnknown), 5},
 	} {
 		wrapped := test.err
 		if wrapped != nil {

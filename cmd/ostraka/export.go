@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,15 +19,17 @@ func (a *app) exportCommand() *cobra.Command {
 	var asJSON, live bool
 	cmd := &cobra.Command{
 		Use:   "export [PREFIX]",
-		Short: "Write keys and values to stdout, as import reads them",
-		Long: `Writes the keys that begin with PREFIX, or all, to stdout in the order of their bytes. jsonl adds version and,
-where set, ttl_ms and lease, the key that it expires with; csv and tsv have columns for them. Bytes that are not UTF-8 are
-in base64, in key_base64, value_base64 and lease_base64.
+		Short: "Write keys to stdout as JSON lines, CSV or TSV",
+		Long: `Writes the keys that begin with PREFIX, or all keys, to stdout in byte order, with their version, ttl_ms and
+lease. import reads the output back exactly.
 
-All keys of a shard are written as they were at one moment, soon after the beginning. Each node keeps for that what is overwritten
-meanwhile, up to a quarter of what the shard holds, and for an hour: an export that is much slower than the writes ends with 5, and says
-so. With --live pages are read at their own moments, which needs no such room; a key that exists throughout is still
-written exactly once. An export that was broken off goes on behind the last key it wrote with --after, at a later moment.`,
+Bytes that are not UTF-8 go into key_base64, value_base64 and lease_base64. In CSV and TSV so does text that a
+spreadsheet could run as a formula: text that begins with =, +, -, @, a tab or a carriage return. Negative numbers stay
+as they are.
+
+Each shard is read from a snapshot taken at the start. For that a node keeps overwritten values for up to an hour and up
+to a quarter of the shard's size; beyond that, export fails with exit code 5. --live needs no snapshot, and still writes
+every key that exists throughout exactly once. Continue an interrupted export with --after and the last key written.`,
 		Example: `  ostraka export >all.jsonl
   ostraka export user: --format csv >users.csv
   ostraka export --live --after user:1041 >>all.jsonl`,
@@ -35,14 +38,14 @@ written exactly once. An export that was broken off goes on behind the last key 
 	k.add(cmd)
 	r.add(cmd)
 	cmd.Flags().StringVar(&format, "format", string(records.JSONLines), "jsonl, csv or tsv")
-	cmd.Flags().StringVar(&after, "after", "", "begin behind this `key`")
-	cmd.Flags().BoolVar(&live, "live", false, "read each page at its own moment")
+	cmd.Flags().StringVar(&after, "after", "", "start after this `key`")
+	cmd.Flags().BoolVar(&live, "live", false, "read current values page by page, without a snapshot")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "the same as --format jsonl")
 	cmd.MarkFlagsMutuallyExclusive("format", "json")
 	return a.longCommand(cmd, func(args []string) (call, error) {
-		f, err := records.ParseFormat(format)
-		if err != nil {
-			return nil, err
+		f := records.Format(strings.ToLower(format))
+		if f != records.JSONLines && f != records.CSV && f != records.TSV {
+			return nil, usagef("--format must be jsonl, csv or tsv, not %q", format)
 		}
 		keys, options, err := scanOf(&k, &r, args, after)
 		if !live {
@@ -51,27 +54,27 @@ written exactly once. An export that was broken off goes on behind the last key 
 		return func(ctx context.Context, kv keyValue) error {
 			err := a.export(ctx, kv, f, keys, options)
 			if errors.Is(err, client.ErrUnsupported) && !live {
-				err = fmt.Errorf("nodes of this build can't keep a moment for an export, --live does without: %w", err)
+				err = fmt.Errorf("the nodes' version does not support snapshot scans; use --live: %w", err)
 			}
 			return err
 		}, err
 	})
 }
 
-func (a *app) export(ctx context.Context, kv keyValue, f records.Format, keys client.KeyRange, options []client.ScanOption) error {
-	writer, err := records.NewWriter(a.out, f)
-	if err != nil {
-		return err
-	}
+func (a *app) export(
+	ctx context.Context, kv keyValue, f records.Format, keys client.KeyRange, options []client.ScanOption,
+) error {
+	writer := records.NewWriter(a.out, f)
 	shown := a.newProgress("exporting", -1)
 	defer shown.end()
 	var bytes, count int64
 	for item, err := range kv.Scan(ctx, keys, options...) {
 		if err != nil {
-			// What was read is written out: whoever goes on with --after finds its last key.
+			// Flush what was read, so that the output's last key is the one for --after.
 			return errors.Join(err, cutOff(writer.Flush()))
 		}
-		if err := writer.Write(records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}); err != nil {
+		record := records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}
+		if err := writer.Write(record); err != nil {
 			return cutOff(err)
 		}
 		bytes += int64(len(item.Key) + len(item.Value))
@@ -82,10 +85,10 @@ func (a *app) export(ctx context.Context, kv keyValue, f records.Format, keys cl
 	return cutOff(writer.Flush())
 }
 
-// cutOff says what to do where the output took no more, if it didn't: what is written behind a part of a line makes another record of it.
+// cutOff adds advice to a write error: appending to a partial line would turn it into a different record.
 func cutOff(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w; the last line may be cut off: remove it before you go on with --after", err)
+	return fmt.Errorf("%w; the last line may be cut off: remove it before you continue with --after", err)
 }

@@ -39,7 +39,7 @@ func TestExportKeepsLeases(t *testing.T) {
 	must("", "del {s}lease")
 	has("{s}a", exitNotFound)
 
-	if got := must(exported, "import - --format jsonl"); strings.Contains(got.errOut, "attached") {
+	if got := must(exported, "import - --format jsonl"); strings.Contains(got.errOut, "lease") {
 		t.Errorf("import: %s", got.errOut)
 	}
 	has("{s}a", exitDone)
@@ -49,10 +49,17 @@ func TestExportKeepsLeases(t *testing.T) {
 
 	lines := strings.SplitAfter(exported, "\n")
 	got := must(lines[0]+lines[2], "import - --format jsonl --json")
-	if !strings.Contains(got.out, `"records":2,"skipped":0,"detached":2`) || !strings.Contains(got.errOut, "2 records were attached to a key that is not there") {
+	if !strings.Contains(got.out, `"records":2,"skipped":0,"detached":2`) || !strings.Contains(got.errOut, "the lease of 2 records does not exist") {
 		t.Errorf("import without the lease: %+v", got)
 	}
 	if got := must("", "ttl {s}a").out; !strings.HasPrefix(got, "59m") {
 		t.Errorf("it lives for %s", got)
 	}
+
+	const cars = "key,value,lease\ncar,Golf,36 months\n"
+	if got := runAt(t, cluster, cars, "import", "-"); got.code != exitError || !strings.Contains(got.errOut, "--ignore-column lease") {
+		t.Errorf("a column that only happens to be named lease: %+v", got)
+	}
+	must(cars, "import - --ignore-column lease")
+	has("car", exitDone)
 }

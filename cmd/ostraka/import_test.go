@@ -33,13 +33,23 @@ func TestImport(t *testing.T) {
 		{"a bad line", "a.tsv", "key\tvalue\na\t1\nb\nc\t3\n", "", exitError, "a=1", "line 3: value: missing"},
 		{"skip it", "a.tsv", "key\tvalue\na\t1\nb\nc\t3\n", "--on-error skip", 0, "a=1 c=3", "skipped: line 3: value: missing"},
 		{"a long line", "a.tsv", "key\tvalue\na\t" + strings.Repeat("x", 200) + "\n", "--line-bytes-max 100", exitError, "", "line 2: record is too long"},
-		{"what to do about it", "a.tsv", "key\tvalue\nb\n", "", exitError, "", "leave such lines out with --on-error skip"},
-		{"no format", "a.dat", "", "", exitUsage, "", "say it with --format"},
-		{"no such column", "a.csv", "k,v\n", "", exitUsage, "", `no column is named "key"`},
+		{"skipping is advised", "a.tsv", "key\tvalue\nb\na\t1\n", "", exitError, "", "--on-error skip"},
+		{"everything skipped", "a.csv", "key,value\na;1\nb;2\n", "--on-error skip", exitError, "", "every record was skipped"},
+		{"a broken document", "a.json", `[{"key":"a","value":1},{"key"`, "--on-error skip", exitError, "a=1", "truncated"},
+		{"no records", "a.csv", "key,value\n", "--on-error skip", 0, "", "imported 0 records"},
+		{"format by content", "a.txt", "Key;Value\ra;1\r", "", 0, "a=1", "imported 1"},
+		{"no format", "a.dat", "hello", "", exitUsage, "", "name it with --format"},
+		{"a warning", "a.csv", "key, value\na, 1\n", "", 0, "a= 1", "warning: line 1: the header has spaces"},
+		{"its flag", "a.csv", "key, value\na, 1\n", "--trim-space", 0, "a=1", "imported 1"},
+		{"TTL without a unit", "a.csv", "", "--ttl-column ttl", exitUsage, "", "needs --ttl-unit"},
+		{"TTL too short", "a.csv", "", "--ttl 1us", exitUsage, "", "at least 1ms"},
+		{"size with a unit", "a.csv", "key,value\na," + strings.Repeat("x", 1024), "--line-bytes-max 1KiB", exitError, "", "is 1024"},
+		{"concurrency", "a.csv", "", "--concurrency 9223372036854775807", exitUsage, "", "must be from 1 to"},
+		{"no such column", "a.csv", "k,v\n", "", exitUsage, "", `no column "key"`},
 		{"long delimiter", "a.csv", "", "--delimiter ::", exitUsage, "", "delimiter must be one"},
-		{"on-error", "a.csv", "", "--on-error ask", exitUsage, "", "--on-error is fail or skip"},
-		{"batch", "a.csv", "", "--batch 0", exitUsage, "", "must be positive"},
-		{"nothing to go on with", "a.csv", "key,value\n", "--resume", exitUsage, "", "no state of an earlier import"},
+		{"on-error", "a.csv", "", "--on-error ask", exitUsage, "", "--on-error must be fail or skip"},
+		{"batch", "a.csv", "", "--batch 0", exitUsage, "", "must be from 1 to"},
+		{"nothing to go on with", "a.csv", "key,value\n", "--resume", exitUsage, "", "no interrupted import"},
 		{"other members", "a.jsonl", `{"id":1,"name":"ann"}`, "", exitError, "", "--key-column"},
 		{"summary as JSON", "a.tsv", "a\t1\n", "--no-header --json", 0, "a=1", ""},
 	} {
@@ -63,6 +73,36 @@ func TestImport(t *testing.T) {
 	}
 }
 
+func TestImportDoesNotAdviseSkippingTheWrongShape(t *testing.T) {
+	for name, text := range map[string]string{
+		"members.jsonl": `{"id":1}` + "\n" + `{"id":2}`,
+		"pairs.json":    `[["a",1],["b",2]]`,
+		"broken.json":   `[{"key":"a","value":1} {"key":"b","value":2}]`,
+		"table.jsonl":   "key,value\na,1\n",
+		"prose.jsonl":   "some\nwords\n",
+		"rows.csv":      "key,value\na;1\nb;2\n",
+		"sheet.csv":     "PK\x03\x04",
+	} {
+		for _, args := range [][]string{{"import", write(t, name, text)}, {"import", "-", "--format", filepath.Ext(name)[1:]}} {
+			got := newFake().ostraka(t, text, nil, args...)
+			if got.code != exitError || strings.Contains(got.errOut, "--on-error") || !strings.Contains(got.errOut, "→") {
+				t.Errorf("%s, %v: %+v", name, args, got)
+			}
+		}
+	}
+}
+
+// The text is in state files that released versions wrote.
+func TestFingerprintIsStable(t *testing.T) {
+	const want = `cluster c, format jsonl, key column "", value column "", delimiter "\x00", header true`
+	for _, name := range []string{"-", "a.json", "a.jsonl"} {
+		o, err := new(importFlags).readOptions(name)
+		if got := fingerprint("c", o); err != nil || got != want {
+			t.Errorf("%s: got %s, %v", name, got, err)
+		}
+	}
+}
+
 func TestImportResumes(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("key,value\n")
@@ -73,16 +113,16 @@ func TestImportResumes(t *testing.T) {
 	f := newFake()
 	f.setsLeft = 45
 	args := []string{"import", path, "--batch", "10", "--concurrency", "1"}
-	if got := f.ostraka(t, "", nil, args...); got.code != exitError || !strings.Contains(got.errOut, "broken off after 40 records") {
+	if got := f.ostraka(t, "", nil, args...); got.code != exitError || !strings.Contains(got.errOut, "stopped after 40 records") {
 		t.Fatalf("%+v", got)
 	}
 
 	again := newFake() // empty, so that it shows what the second run sends
-	if got := again.ostraka(t, "", nil, append(args, "--resume", "--key-column", "1")...); got.code != exitUsage || !strings.Contains(got.errOut, "does not fit") {
+	if got := again.ostraka(t, "", nil, append(args, "--resume", "--key-column", "1")...); got.code != exitUsage || !strings.Contains(got.errOut, "does not match") {
 		t.Errorf("with other options: %+v", got)
 	}
 	got := again.ostraka(t, "", nil, append(args, "--resume")...)
-	if got.code != 0 || !strings.Contains(got.errOut, "going on behind line 41: 40 records are there") || !strings.Contains(got.errOut, "imported 60 records") {
+	if got.code != 0 || !strings.Contains(got.errOut, "resuming after line 41: 40 records") || !strings.Contains(got.errOut, "imported 60 records") {
 		t.Fatalf("%+v", got)
 	}
 	if _, sent := again.data["k039"]; sent || len(again.data) != 60 {

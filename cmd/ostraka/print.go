@@ -86,7 +86,7 @@ func printable(b []byte) string {
 	return s
 }
 
-// readableTTL is a remaining life for people.
+// readableTTL is a TTL for people.
 func readableTTL(ttl time.Duration) string {
 	if ttl == 0 {
 		return "none"

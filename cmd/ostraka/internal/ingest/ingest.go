@@ -11,8 +11,8 @@
 // that comes twice ends with its last line's value, since two chunks never overlap and a chunk sends only the last
 // of each key; and memory is bounded whatever the input holds.
 //
-// Records that were attached to a lease are attached again: each chunk sends them last, so that the lease may come with them. Where there is none, they
-// get what was left of its life.
+// Records with a lease are attached to it again. Each chunk sends them last, since the lease may be in the same chunk.
+// If the lease does not exist, they get its remaining TTL instead.
 //
 // A write that failed as not done, or whose outcome is unknown, is sent again: a plain set may be repeated without
 // harm. Run starts one goroutine for reading and one for each batch, and all have ended when it returns.
@@ -31,8 +31,12 @@ import (
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
 )
 
-// chunkBytesMax bounds the keys and values of a chunk, unless one record alone is larger.
-const chunkBytesMax = 16 << 20
+const (
+	// chunkBytesMax bounds the memory of a chunk, unless one record alone is larger.
+	chunkBytesMax = 16 << 20
+	// recordOverhead is roughly what a record costs beyond its bytes.
+	recordOverhead = 128
+)
 
 // Pauses between the attempts of a batch.
 const (
@@ -40,8 +44,8 @@ const (
 	pauseMax = time.Second
 )
 
-// ErrPatience: the cluster acknowledged nothing for longer than the caller wanted to wait.
-var ErrPatience = errors.New("the cluster acknowledged nothing for too long")
+// ErrTimeout: the cluster acknowledged nothing for Options.RetryFor.
+var ErrTimeout = errors.New("no write was acknowledged within --retry-for")
 
 // Source is where records come from: a *records.Reader.
 type Source interface {
@@ -58,8 +62,8 @@ type Sink interface {
 type Options struct {
 	// Batch is the number of records of one call, Concurrency the number of calls at once.
 	Batch, Concurrency int
-	// Patience bounds the time that a batch goes without an acknowledgement.
-	Patience time.Duration
+	// RetryFor bounds the time that a batch goes without an acknowledgement.
+	RetryFor time.Duration
 	// TTL is given to records that have none of their own; 0: none.
 	TTL time.Duration
 	// Skip is told of each record that cannot be read, or that the cluster refuses for good, and the import goes
@@ -68,8 +72,8 @@ type Options struct {
 	// Acknowledged is told that everything before a position is in the cluster. An error ends the import. Called
 	// from Run's goroutine.
 	Acknowledged func(records.Position, Counts) error
-	// End ends Run's ctx. A source that may wait for input that never comes must stop reading then: an import that has failed calls it, and waits for
-	// that. nil: the source does not wait.
+	// End cancels Run's ctx, which must unblock a source that waits for input: Run calls it before it waits for the
+	// reading goroutine. nil: the source never blocks.
 	End context.CancelFunc
 }
 
@@ -77,14 +81,19 @@ type Options struct {
 type Counts struct {
 	Records int64 `json:"records"`
 	Skipped int64 `json:"skipped"`
-	// Detached are those of Records that were attached to a lease which is not there, and have a life of their own now.
+	// Detached are those of Records whose lease does not exist, and which got a TTL of their own instead.
 	Detached int64 `json:"detached,omitempty"`
+}
+
+// Plus returns the sum of two Counts.
+func (c Counts) Plus(d Counts) Counts {
+	return Counts{c.Records + d.Records, c.Skipped + d.Skipped, c.Detached + d.Detached}
 }
 
 // Run imports all records of a source. Where it fails, what Acknowledged was told last holds.
 //
-// Errors: a *records.LineError, ErrPatience with the cluster's last answer, ctx's, or those of the source and of
-// Acknowledged.
+// Errors: a *records.LineError, ErrTimeout with the cluster's last answer, ctx's, or those of the cluster, of the
+// source and of Acknowledged.
 func Run(ctx context.Context, source Source, sink Sink, o Options) (Counts, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	chunks := make(chan *chunk)
@@ -169,6 +178,7 @@ func readChunk(source Source, o Options) (c *chunk, more bool) {
 		switch {
 		case isBad && o.Skip != nil:
 			c.bad = append(c.bad, bad)
+			c.bytes += recordOverhead
 		case err != nil:
 			c.failed = err
 			return c, false
@@ -186,7 +196,7 @@ func (c *chunk) add(r records.Record, line int64, ttl time.Duration) {
 		item.TTL = ttl
 	}
 	c.records++
-	c.bytes += len(r.Key) + len(r.Value)
+	c.bytes += len(r.Key) + len(r.Value) + len(r.Lease) + recordOverhead
 	if i, again := c.at[string(r.Key)]; again {
 		c.items[i], c.lines[i] = item, line
 		return
@@ -251,8 +261,8 @@ func (c *chunk) sendBatch(ctx context.Context, sink Sink, o Options, from, to in
 			return err
 		case len(again) < len(pending):
 			pause, progress = pauseMin, time.Now()
-		case time.Since(progress) > o.Patience:
-			return fmt.Errorf("%w (%s), lines %d to %d: %w", ErrPatience, o.Patience, c.lines[from], c.lines[to-1], err)
+		case time.Since(progress) > o.RetryFor:
+			return fmt.Errorf("%w (%s), lines %d to %d: %w", ErrTimeout, o.RetryFor, c.lines[from], c.lines[to-1], err)
 		}
 		pending = again
 		select {
@@ -288,8 +298,12 @@ func (c *chunk) attempt(ctx context.Context, sink Sink, o Options, pending []int
 			continue
 		}
 		line := c.lines[pending[i]]
+		if !aboutTheRecord(err) {
+			return pending[i:], fmt.Errorf("line %d: %w", line, err)
+		}
+		err = fmt.Errorf("key %s: %w", records.Excerpt(items[i].Key), err)
 		refused := &records.LineError{First: line, Last: line, Err: err}
-		if o.Skip == nil || !aboutTheRecord(err) {
+		if o.Skip == nil {
 			return pending[i:], refused
 		}
 		c.mu.Lock()

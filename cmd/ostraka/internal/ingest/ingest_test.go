@@ -67,7 +67,7 @@ func reader(t *testing.T, input string) *records.Reader {
 }
 
 func options() Options {
-	return Options{Batch: 3, Concurrency: 2, Patience: time.Minute}
+	return Options{Batch: 3, Concurrency: 2, RetryFor: time.Minute}
 }
 
 // manyLines has n records of keys that come again and again, so that order matters.
@@ -137,10 +137,10 @@ func TestPatienceEnds(t *testing.T) {
 		o.Acknowledged = func(p records.Position, _ Counts) error { last = p; return nil }
 		begun := time.Now()
 		_, err := Run(context.Background(), reader(t, input.String()), sink, o)
-		if !errors.Is(err, ErrPatience) || !errors.Is(err, client.ErrUnavailable) {
+		if !errors.Is(err, ErrTimeout) || !errors.Is(err, client.ErrUnavailable) {
 			t.Fatalf("got %v", err)
 		}
-		if took := time.Since(begun); took < o.Patience || took > o.Patience+2*pauseMax {
+		if took := time.Since(begun); took < o.RetryFor || took > o.RetryFor+2*pauseMax {
 			t.Errorf("gave up after %s", took)
 		}
 		// The first chunk has six records; the second, with k7, was never finished.
@@ -169,7 +169,7 @@ func TestBadLines(t *testing.T) {
 		if err != nil || counts != (Counts{Records: 3, Skipped: 2}) {
 			t.Fatalf("%+v, %v", counts, err)
 		}
-		want := "[line 4: over the limit value_bytes_max line 2: value: missing: column 2 of a row of 1]"
+		want := "[line 4: key \"big\": over the limit value_bytes_max line 2: value: missing: the row \"bad\" has no column 2]"
 		if fmt.Sprint(skipped) != want {
 			t.Errorf("skipped %v, want %v", skipped, want)
 		}

@@ -17,11 +17,11 @@ const stateFormat = 1
 // Errors of a state file.
 var (
 	// ErrNoState: there is none, so there is nothing to go on with.
-	ErrNoState = errors.New("no state of an earlier import")
+	ErrNoState = errors.New("no interrupted import to resume")
 	// ErrState: it cannot be used for this import.
-	ErrState = errors.New("the state file does not fit")
+	ErrState = errors.New("the state file does not match")
 	// ErrNoStateFile: there is something else under its name, which must not be written over.
-	ErrNoStateFile = errors.New("this is no import's state, and would be lost")
+	ErrNoStateFile = errors.New("not an import state file, refusing to overwrite it")
 )
 
 // State is how far an import of one input has come. It is JSON on disk.
@@ -85,11 +85,11 @@ func (f *StateFile) Resume() (State, error) {
 	}
 	switch {
 	case s.Format != stateFormat:
-		return State{}, fmt.Errorf("%w: %s has format %d, this program knows %d", ErrState, f.path, s.Format, stateFormat)
+		return State{}, fmt.Errorf("%w: %s has format %d, expected %d", ErrState, f.path, s.Format, stateFormat)
 	case s.Input != f.state.Input:
-		return State{}, fmt.Errorf("%w: %s is of an import of %s, not of %s", ErrState, f.path, s.Input, f.state.Input)
+		return State{}, fmt.Errorf("%w: %s belongs to an import of %s, not of %s", ErrState, f.path, s.Input, f.state.Input)
 	case s.Options != f.state.Options:
-		return State{}, fmt.Errorf("%w: %s is of an import with %s, not with %s", ErrState, f.path, s.Options, f.state.Options)
+		return State{}, fmt.Errorf("%w: %s was written with (%s), this import has (%s)", ErrState, f.path, s.Options, f.state.Options)
 	}
 	f.state = s
 	return s, nil

@@ -1,309 +1,307 @@
 package records
 
 import (
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode/utf32"
 )
 
-// transcript reads all of an input and writes what came of it: a line "key=value" a record, "! error" an error.
-func transcript(t *testing.T, input string, o ReadOptions) []string {
-	t.Helper()
-	r, err := NewReader(iotest.OneByteReader(strings.NewReader(input)), o)
-	if err != nil {
-		return []string{"! " + err.Error()}
+// transcript reads an input to its end: "key=value" for a record, "? …" for a warning, "! …" for a bad line, and
+// "!! cause → hint" for a final error.
+func transcript(input io.Reader, o ReadOptions) (out []string) {
+	o.Warn = func(message string) { out = append(out, "? "+message) }
+	r, err := NewReader(input, o)
+	for err == nil {
+		var record Record
+		record, err = r.Next()
+		if bad, ok := errors.AsType[*LineError](err); ok {
+			out, err = append(out, "! "+bad.Error()), nil
+		} else if err == nil {
+			out = append(out, describe(record))
+		}
 	}
-	var out []string
-	for {
-		record, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return out
-		}
-		if err != nil {
-			out = append(out, "! "+err.Error())
-			if _, ok := errors.AsType[*LineError](err); !ok {
-				return out
-			}
-			continue
-		}
-		line := fmt.Sprintf("%s=%s", record.Key, record.Value)
-		if record.TTL != 0 {
-			line += " ttl " + record.TTL.String()
-		}
-		if record.Lease != nil {
-			line += " with " + string(record.Lease)
-		}
-		out = append(out, line)
+	if bad, ok := errors.AsType[*FileError](err); ok {
+		return append(out, "!! "+err.Error()+" → "+bad.Hint)
+	} else if !errors.Is(err, io.EOF) {
+		return append(out, "!! "+err.Error())
 	}
+	return out
 }
 
-func TestReader(t *testing.T) {
-	csv := ReadOptions{Format: CSV}
-	tests := []struct {
-		name    string
-		input   string
-		options ReadOptions
-		want    []string
-	}{
-		{"jsonl", `{"key":"a","value":"1"}` + "\n\r\n\n" + `{"key_base64":"/w==","value_base64":"AA=="}`, ReadOptions{Format: JSONLines},
-			[]string{"a=1", "\xff=\x00"}},
-		{"jsonl with more members and a TTL", `{"key":"a","x":[{}],"value":"","version":7,"ttl_ms":1500}`, ReadOptions{Format: JSONLines},
-			[]string{"a= ttl 1.5s"}},
-		{"jsonl with leases", `{"key":"a","value":"","ttl_ms":5,"lease":"l"}` + "\n" + `{"key":"b","value":"","ttl_ms":5,"lease":""}`, ReadOptions{Format: JSONLines},
-			[]string{"a= ttl 5ms with l", "b= ttl 5ms"}},
-		{"jsonl after a BOM, with CRLF", "\xef\xbb\xbf{\"key\":\"a\",\"value\":\"1\"}\r\n", ReadOptions{Format: JSONLines}, []string{"a=1"}},
-		{"jsonl, errors by line", "{\n" + `{"key":"a"}` + "\n" + `{"key":"","value":""}` + "\n" + `{"key":"a","key_base64":"YQ==","value":""}` + "\n" +
-			`{"key":"a","value_base64":"%"}` + "\n" + `{"key":"a","value":"","ttl_ms":-1}` + "\n" + `{"key":"b","value":"2"}` + "\n",
-			ReadOptions{Format: JSONLines}, []string{
-				"! line 1: syntax: " + errNoObject.Error(), `! line 2: missing: "value"`, "! line 3: the key is empty",
-				`! line 4: given twice: "key" and "key_base64"`, `! line 5: "value_base64": syntax: base64: illegal base64 data at input byte 0`,
-				`! line 6: syntax: ttl_ms "-1" is no positive number of milliseconds`, "b=2"}},
-		{"jsonl, a member twice", `{"key":"a","value":"{\"\\","x":{"key":[{"a":1}]}}` + "\n" + `{"key":"a","key":"b","value":"1"}` + "\n" + `{"key":"a","value":1,"v\u0061lue":2}`,
-			ReadOptions{Format: JSONLines}, []string{`a={"\`, `! line 2: given twice: "key"`, `! line 3: given twice: "value"`}},
-		{"jsonl, an array", `[{"key":"a","value":"1"},` + "\n", ReadOptions{Format: JSONLines}, []string{"! line 1: syntax: " + errNoObject.Error()}},
-		{"jsonl never changes bytes silently", "{\"key\":\"\xff\",\"value\":\"\"}\n" + `{"key":"\ud800","value":""}` + "\n" + `{"key":"\ufffd","value":"�"}`,
-			ReadOptions{Format: JSONLines}, []string{"! line 1: syntax: not UTF-8", `! line 2: "key": syntax: half of a surrogate pair in a \u escape`, "�=�"}},
-		{"jsonl, chosen members", `{"id":7,"name":"x","ttl_ms":5}`, ReadOptions{Format: JSONLines, KeyColumn: "id", ValueColumn: "name"}, []string{"7=x"}},
-		{"jsonl, whole line", `{"id":"k" }` + "\r\n", ReadOptions{Format: JSONLines, KeyColumn: "id", ValueColumn: "0"}, []string{`k={"id":"k" }`}},
-
-		{"csv with the usual names", "value,key\n1,a\n", csv, []string{"a=1"}},
-		{"csv with base64 and TTL", "key,value,key_base64,value_base64,version,ttl_ms\na,,,,3,\n,,/w==,AAE=,4,250\na,b,/w==,,1,\n", csv,
-			[]string{"a=", "\xff=\x00\x01 ttl 250ms", "! line 4: key: given twice: in columns 1 and 3"}},
-		{"csv, an export behind another", "key,key_base64,value\na,,1\nkey,key_base64,value\nkey,,value\n", csv, []string{"a=1", "key=value"}},
-		{"csv, a record like its header", "key,value\nkey,value\n", csv, []string{"key=value"}},
-		{"csv quotes", "key,value\n\"a,\"\"b\",\"x\r\ny\n\"\r\nc,d\"e\n", csv, []string{"a,\"b=x\r\ny\n", `c=d"e`}},
-		{"csv, a byte after a closing quote", "key,value\n\"a\"x,1\nb,2\n", csv, []string{"! line 2: syntax: byte 4 of the line follows a closing quote", "b=2"}},
-		{"csv, an open quote", "key,value\na,1\n\"b,2\nc,3\n", csv, []string{"a=1", "! lines 3 to 4: syntax: a quoted field has no closing quote"}},
-		{"csv, a short row", "key,value\na\nb,2\n", csv, []string{"! line 2: value: missing: column 2 of a row of 1", "b=2"}},
-		{"csv, a long row", "key,value\na,hello, world\nb,2,,\n", csv, []string{"! line 2: syntax: 3 columns where 2 are expected: is there a delimiter within a value?", "b=2"}},
-		{"csv, a long row without a header", "a,hello, world\nb,2,,\n", ReadOptions{Format: CSV, NoHeader: true}, []string{"! line 1: syntax: 3 columns where 2 are expected: is there a delimiter within a value?", "b=2"}},
-		{"csv, columns that nobody wants", "a,1,x\n", ReadOptions{Format: CSV, NoHeader: true, ValueColumn: "2"}, []string{"a=1"}},
-		{"csv, a name twice", "key,value,key\na,1,b\n", csv, []string{`! no such column: several are named "key", choose one by its number`}},
-		{"csv, a name twice, and which is meant", "key,value,key\na,1,b\n", ReadOptions{Format: CSV, KeyColumn: "3"}, []string{"b=1"}},
-		{"csv, no such name", "k,value\na,1\n", csv, []string{`! no such column: no column is named "key"; the header has ["k" "value"]`}},
-		{"csv, by name and number", "id,name,mail\n1,ann,a@x\n", ReadOptions{Format: CSV, KeyColumn: "mail", ValueColumn: "2"}, []string{"a@x=ann"}},
-		{"csv, column out of the header", "a,b\n", ReadOptions{Format: CSV, KeyColumn: "3", ValueColumn: "1"}, []string{"! no such column: 3, the header has 2 columns"}},
-		{"csv, name without header", "a,b\n", ReadOptions{Format: CSV, KeyColumn: "id", NoHeader: true}, []string{`! no such column: "id" is no number, and there is no header to look it up in`}},
-		{"csv, no header, semicolons", "0041;LATIN CAPITAL LETTER A;Lu\n", ReadOptions{Format: CSV, NoHeader: true, Delimiter: ';', KeyColumn: "1", ValueColumn: "2"},
-			[]string{"0041=LATIN CAPITAL LETTER A"}},
-		{"csv, whole line", "0041;\"A\nB\";Lu\r\n", ReadOptions{Format: CSV, NoHeader: true, Delimiter: ';', ValueColumn: "0"}, []string{"0041=0041;\"A\nB\";Lu"}},
-		{"csv, empty input", "", csv, nil},
-		{"csv, letter as delimiter", "", ReadOptions{Format: CSV, Delimiter: 'x'}, []string{"! " + ErrDelimiter.Error()}},
-
-		{"tsv escapes", "key\tvalue\na\\tb\tx\\ny\\\\z\\q\\\n", ReadOptions{Format: TSV}, []string{"a\tb=x\ny\\z\\q\\"}},
-		{"tsv has no quotes", "\"a\t\"b\n", ReadOptions{Format: TSV, NoHeader: true}, []string{`"a="b`}},
-		{"tsv with a delimiter", "", ReadOptions{Format: TSV, Delimiter: ';'}, []string{"! " + ErrDelimiter.Error() + ": a TSV has tabs; for another delimiter the format is csv"}},
-
-		{"utf-16", "\xff\xfek\x00", csv, []string{"! " + ErrEncoding.Error()}},
-		{"a long line is passed over", "a,1\n" + strings.Repeat("x", 100_000) + "\nb,2\n", ReadOptions{Format: CSV, NoHeader: true, LineBytesMax: 70_000},
-			[]string{"a=1", "! line 2: record is too long: 100001 bytes, at most 70000 allowed", "b=2"}},
+func describe(r Record) string {
+	text := fmt.Sprintf("%s=%s", r.Key, r.Value)
+	if r.TTL != 0 {
+		text += " ttl " + r.TTL.String()
 	}
-	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
-			got := transcript(t, test.input, test.options)
-			if fmt.Sprintf("%q", got) != fmt.Sprintf("%q", test.want) {
-				t.Fatalf("got  %q\nwant %q", got, test.want)
+	if r.Lease != nil {
+		text += " with " + string(r.Lease)
+	}
+	return text
+}
+
+// readCase is an input and its transcript. In want, "…" stands for any text.
+type readCase struct {
+	name, input string
+	options     ReadOptions
+	want        []string
+}
+
+func want(lines ...string) []string { return lines }
+
+func matches(got, pattern string) bool {
+	parts := strings.Split(pattern, "…")
+	rest, ok := strings.CutPrefix(got, parts[0])
+	for _, part := range parts[1:] {
+		var found bool
+		_, rest, found = strings.Cut(rest, part)
+		ok = ok && found
+	}
+	return ok && (rest == "" || strings.HasSuffix(pattern, "…"))
+}
+
+func checkCases(t *testing.T, cases []readCase) {
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			for _, input := range []io.Reader{strings.NewReader(c.input), iotest.OneByteReader(strings.NewReader(c.input))} {
+				if got := transcript(input, c.options); !slices.EqualFunc(got, c.want, matches) {
+					t.Fatalf("got  %q\nwant %q", got, c.want)
+				}
 			}
 		})
 	}
 }
 
-// What is inside the quotes is then read as rows of their own; what counts is that memory is bounded and that the
-// record is not taken for a good one.
-func TestQuotedRecordIsBounded(t *testing.T) {
-	input := "a,\"" + strings.Repeat("x\n", 50) + "\"\nb,2\n"
-	got := transcript(t, input, ReadOptions{Format: CSV, NoHeader: true, LineBytesMax: 20})
-	if len(got) == 0 || !strings.HasPrefix(got[0], "! lines 1 to 9: record is too long: over 20 bytes") {
-		t.Fatalf("got %q", got)
+func gzipped(text string) string {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	w.Write([]byte(text))
+	w.Close()
+	return b.String()
+}
+
+func encoded(charset encoding.Encoding, text string) string {
+	s, err := charset.NewEncoder().String(text)
+	if err != nil {
+		panic(err)
+	}
+	return s
+}
+
+// savedForms returns a text in every combination of line end, encoding and compression.
+func savedForms(text string) map[string]string {
+	forms := make(map[string]string)
+	for _, end := range []string{"\n", "\r\n", "\r", "\r\r\n"} {
+		text := strings.ReplaceAll(text, "\n", end)
+		for name, saved := range map[string]string{
+			"UTF-8":             text,
+			"UTF-8 with BOM":    utf8BOM + text,
+			"UTF-16LE with BOM": encoded(utf16LE, utf8BOM+text),
+			"UTF-16BE with BOM": encoded(utf16BE, utf8BOM+text),
+			"UTF-16LE":          encoded(utf16LE, text),
+			"UTF-16BE":          encoded(utf16BE, text),
+			"UTF-32LE with BOM": encoded(utf32.UTF32(utf32.LittleEndian, utf32.UseBOM), text),
+		} {
+			name = fmt.Sprintf("%s, %q", name, end)
+			forms[name], forms[name+", gzip"] = saved, gzipped(saved)
+		}
+	}
+	return forms
+}
+
+// layouts all hold the records a=Zoë 😀 and b=2.
+var layouts = []struct {
+	format Format
+	text   string
+}{
+	{CSV, "key,value\na,Zoë 😀\nb,2\n"},
+	{CSV, "sep=;\nVALUE;Key;\nZoë 😀;a;\n;;\n  \n2;b;\n"},
+	{CSV, "\"key\"|\"value\"\n\"a\"|\"Zoë 😀\"\n\"b\"|\"2\""},
+	{TSV, "\nKey\tValue\na\tZoë 😀\n\t\nb\t2\n"},
+	{JSONLines, `{"key":"a","value":"Zoë 😀"}` + "\n \n" + `{"Key":"b","Value":2}` + "\n"},
+	{JSONLines, "{\n \"key\": \"a\",\n \"value\": \"Zoë 😀\"\n}\n{\n \"key\": \"b\",\n \"value\": 2\n}\n"},
+	{JSON, "[\n" + `{"key":"a","value":"Zoë 😀"},` + "\n" + `{"key":"b","value":"2"}` + "\n]\n"},
+	{JSON, `[{"key":"a","value":"Zo\u00eb \ud83d\ude00"}][{"key":"b","value":"2"}]`},
+	{JSON, `{"a":"Zoë 😀","b":2}`},
+	{JSON, "{\n \"a\": \"Zoë 😀\",\n \"b\": \"2\"\n}\n"},
+	{JSON, `{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"YQ==","mod_revision":2,"value":"Wm/DqyDwn5iA"},` +
+		`{"key":"Yg==","mod_revision":3,"value":"Mg=="}],"count":2}` + "\n"},
+}
+
+// TestSavedForms reads each layout in each form, with and without a file name, and resumes it after the first record.
+func TestSavedForms(t *testing.T) {
+	for _, layout := range layouts {
+		for name, saved := range savedForms(layout.text) {
+			for _, o := range []ReadOptions{{Format: layout.format}, {Format: Detect}} {
+				if got := transcript(strings.NewReader(saved), o); !slices.Equal(got, want("a=Zoë 😀", "b=2")) {
+					t.Fatalf("%q as %s, format %q: got %q", layout.text, name, o.Format, got)
+				}
+				first, second := open(t, saved, o), open(t, saved, o)
+				first.Next()
+				err := second.SkipTo(first.Position())
+				if record, nextErr := second.Next(); err != nil || nextErr != nil || describe(record) != "b=2" {
+					t.Fatalf("%q as %s, resumed: got %s, %v, %v", layout.text, name, describe(record), err, nextErr)
+				}
+			}
+		}
+	}
+}
+
+func open(t *testing.T, input string, o ReadOptions) *Reader {
+	t.Helper()
+	r, err := NewReader(strings.NewReader(input), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestEncodings(t *testing.T) {
+	const text = "key,value\na,1\nb,2\n"
+	csv, packed := ReadOptions{Format: CSV}, gzipped(text)
+	in := func(name string) ReadOptions { return ReadOptions{Format: CSV, Encoding: name} }
+	checkCases(t, []readCase{
+		{"not UTF-8", "key,value\ncaf\xe9,1\n\xe9,2\n", csv, want(`? line 2: "caf\xe9" is not UTF-8…--encoding…`, "caf\xe9=1", "\xe9=2")},
+		{"named", "key,value\ncaf\xe9,\x80\n", in("windows-1252"), want("café=€")},
+		{"named, with two bytes a character", "key,value\n\x93\xfa,1\n", in("shift_jis"), want("日=1")},
+		{"named as bytes", "key,value\n\xe9,\x00\n", in("bytes"), want("\xe9=\x00")},
+		{"named as UTF-8", "key,value\n\xe9,1\nb,2\n", in("utf-8"), want("! line 2: key: not UTF-8…", "b=2")},
+		{"a BOM overrides the name", utf8BOM + "key,value\né,1\n", in("latin1"), want("é=1")},
+		{"unknown name", text, in("klingon"), want(`!! unknown encoding "klingon"…`)},
+		{"JSON", "{\"key\":\"\xe9\",\"value\":1}", ReadOptions{Encoding: "latin1"}, want("é=1")},
+		{"UTF-16 with U+FFFD", encoded(utf16LE, "key,value\na,\ufffd\n"), csv, want("a=\ufffd")},
+		{"UTF-16 with half a pair", encoded(utf16LE, text) + "\x00\xd8,\x001\x00", csv, want("a=1", "b=2", "!! line 4: bytes that are not valid…")},
+		{"UTF-16, truncated", encoded(utf16LE, text+"c,3") + "4", csv, want("a=1", "b=2", "!! line 4: bytes that are not valid…")},
+		{"zero bytes in values", "key,value\na,x\x00y\x00z\x00\n", csv, want("a=x\x00y\x00z\x00")},
+		{"two gzip members", packed + gzipped("c,3\n"), csv, want("a=1", "b=2", "c=3")},
+		{"gzip, truncated in a line", gzipped(text + "c,3")[:len(gzipped(text+"c,3"))-8], csv, want("a=1", "b=2", "!! line 4: the gzip data is truncated…")},
+		{"gzip, truncated in its header", packed[:5], csv, want("!! the gzip data is truncated…")},
+		{"gzip, truncated before the text", packed[:11], csv, want("!! …the gzip data is truncated…")},
+		{"gzip, wrong checksum", packed[:len(packed)-8] + "12345678", csv, want("a=1", "b=2", "!! line 4: the gzip data is corrupt…")},
+		{"bzip2", "BZh91AY\x26SYBv\x85\xb2\x00\x00\x04\xd9\x80\x00\x10\x00\x04\x20\x00\x22\x0c\x03\x20\x20\x001\x000\x20\x1a\x1e\xa5\xd5\x89\x07V\x18x\xbb\x92\x29\xc2\x84\x82\x13\xb4\x2d\x90", csv, want("a=1")},
+		{"xlsx", "PK\x03\x04\x14\x00,\n", ReadOptions{Format: CSV, NoHeader: true}, want("!! the input is a zip archive or a spreadsheet…save the sheet as CSV…")},
+		{"tar.gz", gzipped("a.csv" + strings.Repeat("\x00", 252) + "ustar\x0000\n"), csv, want("!! the input is a tar archive…")},
+		{"unknown binary", strings.Repeat("\x01\x90,\x02", 20) + "\n", ReadOptions{Format: CSV, NoHeader: true}, want("!! the input is binary data…")},
+	})
+}
+
+func TestDetect(t *testing.T) {
+	checkCases(t, []readCase{
+		{"empty", "", ReadOptions{}, nil},
+		{"prose", "hello\nworld\n", ReadOptions{}, want(`!! unknown format: the input begins with "hello" → …--format…`)},
+		{"JSON lines after junk", "junk\n" + `{"key":"a","value":1}`, ReadOptions{}, want("! line 1: invalid JSON…", "a=1")},
+		{"CSV named JSON", "key,value\na,1\n", ReadOptions{Format: JSON}, want("!! the input is not JSON…--format csv…")},
+		{"JSON named CSV", `{"key":"a","value":1}`, ReadOptions{Format: CSV}, want("!! …looks like JSON → use --format json")},
+		{"unknown format", "", ReadOptions{Format: "xml"}, want(`!! unknown format "xml"…`)},
+	})
+	for name, want := range map[string]Format{"a.jsonl": JSONLines, "a.NDJSON": JSONLines, "a.json.gz": JSON, "x/y.CSV.GZ": CSV,
+		"a.b.tsv": TSV, "a.txt": Detect, "-": Detect, "csv": Detect, ".gz": Detect} {
+		if got := FormatOfFile(name); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestParseTTL(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "0s", " 5 ": "5ms", "60000.0": "1m0s", "6E+04": "1m0s", "60000,00": "1m0s", "9223372036854": "2562047h47m16.854s",
+		"0": "not positive", "-1": "not positive", "0.5": "whole number", "1e-3": "whole number", "9223372036855": "out of range",
+		"1e999": "out of range", "60.000": "ambiguous", "600,000": "ambiguous", "1,200,000": "ambiguous",
+		"NaN": "not a number", "inf": "not a number", "10s": "not a number", "0x10": "not a number", "1e99999999": "not a number",
+	} {
+		ttl, err := parseTTL(text, time.Millisecond, true)
+		if err == nil && ttl.String() != want || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, %v; want %s", text, ttl, err, want)
+		}
 	}
 }
 
 func TestReaderStopsWhenInputFails(t *testing.T) {
 	broken := errors.New("broken pipe")
-	input := io.MultiReader(strings.NewReader("a,1\nb,\"2\n"), iotest.ErrReader(broken))
-	r, err := NewReader(input, ReadOptions{Format: CSV, NoHeader: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := r.Next(); err != nil {
-		t.Fatal(err)
-	}
-	_, err = r.Next()
-	if _, ok := errors.AsType[*LineError](err); ok || !errors.Is(err, broken) {
-		t.Fatalf("got %v, want the input's error alone", err)
+	for _, text := range []string{"key,value\na,1\nb,\"2\n", "key,value\na,1\nb,2", `[{"key":"a","value":1},{"k`} {
+		got := transcript(io.MultiReader(strings.NewReader(text), iotest.ErrReader(broken)), ReadOptions{})
+		if !slices.EqualFunc(got, want("a=1", "!! line …: broken pipe"), matches) {
+			t.Errorf("%q: got %q", text, got)
+		}
 	}
 }
 
-func TestPositionsResume(t *testing.T) {
-	const input = "\xef\xbb\xbfkey,value\r\na,1\n\n\"b\",\"2\n3\"\nbad\nc,4"
-	read := func(from *Position) (keys []string, at []Position) {
-		r, err := NewReader(strings.NewReader(input), ReadOptions{Format: CSV})
+// readerFunc is an input that a test controls.
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// A record that has arrived is returned without waiting for the next.
+func TestReaderDoesNotWait(t *testing.T) {
+	for _, text := range []string{"key,value\na,1\n", `{"key":"a","value":1}` + "\n", `[{"key":"a","value":1}` + "\n"} {
+		more := readerFunc(func([]byte) (int, error) {
+			t.Errorf("%q: read beyond the record", text)
+			return 0, io.EOF
+		})
+		r, err := NewReader(io.MultiReader(strings.NewReader(text), more), ReadOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if from != nil {
-			if err := r.SkipTo(*from); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for {
-			record, err := r.Next()
-			if errors.Is(err, io.EOF) {
-				return keys, at
-			}
-			if err == nil {
-				keys = append(keys, string(record.Key))
-			} else {
-				keys = append(keys, err.Error())
-			}
-			at = append(at, r.Position())
+		if record, err := r.Next(); describe(record) != "a=1" {
+			t.Errorf("%q: got %s, %v", text, describe(record), err)
 		}
 	}
-	keys, at := read(nil)
-	if len(keys) != 4 || at[1].Line != 5 || at[3].Offset != int64(len(input)) {
-		t.Fatalf("keys %q, positions %v", keys, at)
+}
+
+func TestMemoryIsBounded(t *testing.T) {
+	const inputBytes, allocatedMax = 32 << 20, 16 << 20
+	for _, c := range []struct{ start, filler string }{
+		{"key,value\na,", "x"}, {"key,value\n", ","}, {"", "x"}, {`{"key":"a","value":"`, "x"}, {`{"a":"`, "x"}, {"[", "["}, {"[", " "},
+	} {
+		block := bytes.Repeat([]byte(c.filler), readBytes)
+		endless := readerFunc(func(b []byte) (int, error) { return copy(b, block), nil })
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := transcript(io.MultiReader(strings.NewReader(c.start), io.LimitReader(endless, inputBytes)), ReadOptions{LineBytesMax: 1 << 20})
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > allocatedMax || len(got) != 1 || got[0][0] != '!' || len(got[0]) > 300 {
+			t.Errorf("%q and %q: allocated %d bytes, got %.400q", c.start, c.filler, allocated, got)
+		}
 	}
-	for i := range at {
-		rest, _ := read(&at[i])
-		if fmt.Sprint(rest) != fmt.Sprint(keys[i+1:]) {
-			t.Errorf("after record %d: got %q, want %q", i, rest, keys[i+1:])
+}
+
+// State files hold Positions, so they count the same in every version: all bytes and lines, with the BOM.
+func TestPositions(t *testing.T) {
+	pieces := []string{utf8BOM + "key,value\r\na,1\n", "\n\"b\",\"2\n3\"\n", "bad\n", "c,4"}
+	input, read := strings.Join(pieces, ""), ""
+	r := open(t, input, ReadOptions{Format: CSV})
+	for i, line := range []int64{2, 5, 6, 7} {
+		r.Next()
+		read += pieces[i]
+		want := Position{line, int64(len(read)), crc32.Checksum([]byte(read), castagnoli)}
+		resumed := open(t, input, ReadOptions{Format: CSV})
+		if err := resumed.SkipTo(want); err != nil || r.Position() != want || resumed.Position() != want {
+			t.Errorf("record %d: at %v, resumed at %v, %v; want %v", i, r.Position(), resumed.Position(), err, want)
 		}
 	}
 }
 
 func TestSkipToFindsChanges(t *testing.T) {
-	open := func(input string) *Reader {
-		r, err := NewReader(strings.NewReader(input), ReadOptions{Format: TSV, NoHeader: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return r
-	}
-	r := open("a\t1\nb\t2\n")
-	if _, err := r.Next(); err != nil {
-		t.Fatal(err)
-	}
-	for _, changed := range []string{"a\t9\nb\t2\n", "a\t", ""} {
-		if err := open(changed).SkipTo(r.Position()); !errors.Is(err, ErrChanged) {
+	o := ReadOptions{Format: TSV, NoHeader: true}
+	r := open(t, "a\t1\nb\t2\n", o)
+	r.Next()
+	for _, changed := range []string{"a\t9\nb\t2\n", "a\t11\n", "a\t", ""} {
+		if err := open(t, changed, o).SkipTo(r.Position()); !errors.Is(err, ErrChanged) {
 			t.Errorf("%q: got %v, want ErrChanged", changed, err)
 		}
 	}
-	if err := open("a\t1\nmore\tnow\n").SkipTo(r.Position()); err != nil {
+	if err := open(t, "a\t1\nmore\tnow\n", o).SkipTo(r.Position()); err != nil {
 		t.Errorf("a longer file: %v", err)
 	}
-}
-
-func TestFormats(t *testing.T) {
-	for name, want := range map[string]Format{"a.jsonl": JSONLines, "a.NDJSON": JSONLines, "x/y.csv": CSV, "a.b.tsv": TSV} {
-		if got, err := FormatOfFile(name); err != nil || got != want {
-			t.Errorf("%s: %v, %v", name, got, err)
-		}
-	}
-	for _, name := range []string{"a.txt", "-", "csv"} {
-		if _, err := FormatOfFile(name); !errors.Is(err, ErrFormat) {
-			t.Errorf("%s: got %v, want ErrFormat", name, err)
-		}
-	}
-	if _, err := ParseFormat("xml"); !errors.Is(err, ErrFormat) {
-		t.Errorf("xml: got %v", err)
-	}
-	if _, err := NewReader(strings.NewReader(""), ReadOptions{Format: "xml"}); !errors.Is(err, ErrFormat) {
-		t.Errorf("reader of xml: got %v", err)
-	}
-}
-
-// roundTrip writes records and reads them back.
-func roundTrip(t *testing.T, f Format, in []Record) {
-	t.Helper()
-	var text strings.Builder
-	w, err := NewWriter(&text, f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range in {
-		if err := w.Write(r); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	r, err := NewReader(strings.NewReader(text.String()), ReadOptions{Format: f})
-	if err != nil {
-		t.Fatalf("%v in %q", err, text.String())
-	}
-	for i, want := range in {
-		got, err := r.Next()
-		if err != nil {
-			t.Fatalf("record %d: %v in %q", i, err, text.String())
-		}
-		if string(got.Key) != string(want.Key) || string(got.Value) != string(want.Value) || got.TTL != want.TTL {
-			t.Fatalf("record %d: got %+v, want %+v; text %q", i, got, want, text.String())
-		}
-	}
-	if _, err := r.Next(); !errors.Is(err, io.EOF) {
-		t.Fatalf("after the last record: %v", err)
-	}
-}
-
-func TestRoundTrip(t *testing.T) {
-	var all []Record
-	for _, s := range []string{"a", " ", "\"", "\"\"", ",", ";", "\t", "\n", "\r", "\r\n", "a\r", "\\", "\\t", "\x00", "\xff", "é", "\u2028", "�", "\xef\xbb\xbf", "<&>", "key", "0"} {
-		all = append(all, Record{Key: []byte(s), Value: []byte(s + s), Version: 9, TTL: 1500 * time.Millisecond})
-		all = append(all, Record{Key: []byte(s + "x"), Value: nil})
-		all = append(all, Record{Key: []byte(s + "y"), TTL: time.Second, Lease: []byte(s)})
-	}
-	for _, f := range []Format{JSONLines, CSV, TSV} {
-		t.Run(string(f), func(t *testing.T) { roundTrip(t, f, all) })
-		t.Run(string(f)+" of nothing", func(t *testing.T) { roundTrip(t, f, nil) })
-	}
-}
-
-// FuzzReader feeds every decoder with anything: it must end, hold to its limit, count its lines, and what it
-// understood must survive being written and read again.
-func FuzzReader(f *testing.F) {
-	f.Add("key,value\na,1\n\"b\n\",\"\"\"\"\n", byte(0), false)
-	f.Add(`{"key":"a","value_base64":"AA==","ttl_ms":5}`, byte(1), true)
-	f.Add("a\\t\tb\r\n\n", byte(2), true)
-	f.Add("\xef\xbb\xbf\"a", byte(0), true)
-	f.Fuzz(func(t *testing.T, input string, format byte, noHeader bool) {
-		o := ReadOptions{Format: []Format{CSV, JSONLines, TSV}[format%3], NoHeader: noHeader, LineBytesMax: 200}
-		r, err := NewReader(strings.NewReader(input), o)
-		if err != nil {
-			return
-		}
-		var understood []Record
-		for last := r.Position(); ; last = r.Position() {
-			record, err := r.Next()
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if r.Position().Line <= last.Line {
-				t.Fatalf("stands at %v, was at %v", r.Position(), last)
-			}
-			if bad, ok := errors.AsType[*LineError](err); ok {
-				if bad.First <= last.Line || bad.Last != r.Position().Line {
-					t.Fatalf("complains of lines %d to %d, stands at %v", bad.First, bad.Last, r.Position())
-				}
-				continue
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			if len(record.Key) > o.LineBytesMax || len(record.Value) > o.LineBytesMax {
-				t.Fatalf("record of %d and %d bytes", len(record.Key), len(record.Value))
-			}
-			understood = append(understood, record)
-		}
-		if at := r.Position().Offset; at != int64(len(input)) {
-			t.Fatalf("ended at byte %d of %d", at, len(input))
-		}
-		for _, f := range []Format{JSONLines, CSV, TSV} {
-			roundTrip(t, f, understood)
-		}
-	})
 }

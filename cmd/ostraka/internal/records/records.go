@@ -1,14 +1,16 @@
-// Package records reads and writes key-value pairs as text: JSON lines, CSV and TSV. It is what `ostraka import`
-// and `ostraka export` speak, and the JSON lines of every other command.
+// Package records reads and writes key-value pairs as JSON, CSV and TSV, for `ostraka import`, `ostraka export` and
+// the JSON output of other commands. It knows nothing of a cluster: a Record is bytes.
 //
-// It owns the formats, their limits and line numbers. It knows nothing of a cluster: a Record is bytes.
+//	file ─► decompress, decode ─► input ─┬─► splitter ─► table ──────────┬─► Record
+//	        (encoding.go)                └─► JSON lines or JSON document ─┘
 //
-//	bytes ─► lines (bounded, counted, checksummed) ─► fields (csv, tsv) or members (jsonl) ─► Record
+// A Reader takes a file as it was saved. What the file itself makes clear (compression, a byte order mark, line ends,
+// the delimiter, the header row, the shape of JSON) is detected from its beginning. What is ambiguous is never guessed
+// silently: the Reader warns, or fails with a *FileError, and names the flag of import that decides it.
 //
-// A Reader holds one record at a time, so a file of any size is read with bounded memory; a line over the
-// limit is passed over and reported, never stored. A bad record is a *LineError that names its lines, after
-// which reading may go on. A Position says where a Reader stands, and with a checksum of all before it, so that
-// an interrupted import goes on at the right place or finds that the file has changed.
+// A Reader holds one record at a time, so its memory depends on ReadOptions.LineBytesMax and not on the input. A bad
+// record is a *LineError, after which reading may go on. A Position includes a checksum of everything before it, so a
+// resumed import either continues in the right place or finds that the file has changed.
 //
 // Readers and Writers are for one goroutine. Start reading at reader.go.
 package records
@@ -24,63 +26,78 @@ import (
 // Record is one key with its value.
 type Record struct {
 	Key, Value []byte
-	// Version of the key; written where it is not 0, ignored on reading: the cluster gives versions.
+	// Version is written unless it is 0, and ignored on reading: the cluster assigns versions.
 	Version uint64
-	// TTL is the life left, in whole milliseconds; 0: none.
+	// TTL is the remaining time to live, in whole milliseconds; 0: none.
 	TTL time.Duration
-	// Lease is the key that it is attached to, whose life TTL then is; nil: none.
+	// Lease is the key that this one expires with, in which case TTL is the lease's; nil: none.
 	Lease []byte
 }
 
-// Format is one of the text forms.
+// Format is a file format.
 type Format string
 
 const (
-	// JSONLines has one object a line: {"key":"…","value":"…"}, with key_base64 and value_base64 where bytes are
-	// not UTF-8, and version, ttl_ms and lease or lease_base64 where known. Other members are ignored.
+	// Detect has a Reader tell the format from the content.
+	Detect Format = ""
+	// JSONLines has one object per line: {"key":"…","value":"…"}, with key_base64 and value_base64 for bytes that are
+	// not UTF-8, and optionally version, ttl_ms and lease or lease_base64. A Reader also takes indented objects, an
+	// array of objects, and the output of `etcdctl get -w json`.
 	JSONLines Format = "jsonl"
+	// JSON is read like JSONLines, except that a single object without key and value members is a JSONObject.
+	JSON Format = "json"
+	// JSONObject is an object that maps keys to values.
+	JSONObject Format = "json-object"
 	// CSV is RFC 4180, read leniently: a quote inside an unquoted field stands for itself.
 	CSV Format = "csv"
-	// TSV has no quotes: \t \n \r \\ stand for the bytes that would break a line apart.
+	// TSV is tab-separated, in one of the Dialects.
 	TSV Format = "tsv"
 )
 
-// ErrFormat: the name of a format, or of a file, tells none of the formats.
-var ErrFormat = errors.New("unknown format")
+// Dialect says what backslashes and quotes mean in a TSV file. The zero value reads like Escaped and reports cells that
+// another dialect would read differently.
+type Dialect string
 
-// ParseFormat knows a format by its name. Errors: ErrFormat.
-func ParseFormat(name string) (Format, error) {
-	switch f := Format(name); f {
-	case JSONLines, CSV, TSV:
-		return f, nil
-	}
-	return "", fmt.Errorf("%w %q: want jsonl, csv or tsv", ErrFormat, name)
-}
+const (
+	// Escaped is what a Writer and PostgreSQL write: \t, \n, \r and \\ are escapes, and quotes are plain text.
+	Escaped Dialect = "escaped"
+	// Quoted is what spreadsheets write: cells are quoted as in CSV, and backslashes are plain text.
+	Quoted Dialect = "quoted"
+	// Raw has neither escapes nor quoting.
+	Raw Dialect = "raw"
+)
 
-// FormatOfFile knows a format by a file's name. Errors: ErrFormat.
-func FormatOfFile(name string) (Format, error) {
-	switch strings.ToLower(filepath.Ext(name)) {
-	case ".jsonl", ".ndjson", ".json":
-		return JSONLines, nil
+// FormatOfFile returns the format that a file's name implies, or Detect.
+func FormatOfFile(name string) Format {
+	switch extension := strings.ToLower(filepath.Ext(name)); extension {
+	case ".gz", ".gzip", ".bz2":
+		return FormatOfFile(name[:len(name)-len(extension)])
+	case ".jsonl", ".ndjson":
+		return JSONLines
+	case ".json":
+		return JSON
 	case ".csv":
-		return CSV, nil
+		return CSV
 	case ".tsv", ".tab":
-		return TSV, nil
+		return TSV
 	}
-	return "", fmt.Errorf("%w: the name %q does not tell it", ErrFormat, name)
+	return Detect
 }
 
 // Names of members and columns.
 const (
-	nameKey         = "key"
-	nameKeyBase64   = "key_base64"
-	nameValue       = "value"
-	nameValueBase64 = "value_base64"
-	nameVersion     = "version"
-	nameTTL         = "ttl_ms"
-	nameLease       = "lease"
-	nameLeaseBase64 = "lease_base64"
+	nameKey      = "key"
+	nameValue    = "value"
+	nameTTL      = "ttl_ms"
+	nameLease    = "lease"
+	base64Suffix = "_base64"
 )
+
+// exportHeader is the first row of what a Writer writes as CSV or TSV.
+var exportHeader = []string{
+	nameKey, nameValue, nameKey + base64Suffix, nameValue + base64Suffix,
+	"version", nameTTL, nameLease, nameLease + base64Suffix,
+}
 
 // LineError says what is wrong with the record on lines [First, Last], counted from 1. Reading may go on.
 type LineError struct {
@@ -97,17 +114,43 @@ func (e *LineError) Error() string {
 
 func (e *LineError) Unwrap() error { return e.Err }
 
-// Is makes errors.Is(err, ErrLine) true.
-func (e *LineError) Is(target error) bool { return target == ErrLine }
-
-// ErrLine is every LineError.
-var ErrLine = errors.New("a bad line")
-
-// Reasons of a LineError.
+// Causes of a LineError that callers tell apart.
 var (
-	ErrLineTooLong  = errors.New("record is too long")
-	ErrSyntax       = errors.New("syntax")
-	ErrEmptyKey     = errors.New("the key is empty")
-	ErrMissing      = errors.New("missing")
-	ErrContradicted = errors.New("given twice")
+	ErrLineTooLong = errors.New("record is too long")
+	ErrMissing     = errors.New("missing")
 )
+
+// FileError is a fault of the input as a whole, which skipping a line would not cure. Reading cannot go on.
+type FileError struct {
+	// Cause says what is wrong, and Hint what to do about it.
+	Cause, Hint string
+	// Usage: the options are invalid, or don't fit the file.
+	Usage bool
+}
+
+func (e *FileError) Error() string { return e.Cause }
+
+func fileErrorf(hint, format string, args ...any) error {
+	return &FileError{Cause: fmt.Sprintf(format, args...), Hint: hint}
+}
+
+func usageErrorf(hint, format string, args ...any) error {
+	return &FileError{Cause: fmt.Sprintf(format, args...), Hint: hint, Usage: true}
+}
+
+// Excerpt quotes the beginning of a text's first line, for a message.
+func Excerpt[T string | []byte](text T) string {
+	const bytesMax = 72
+	short := string(text[:min(len(text), bytesMax)])
+	if i := strings.IndexAny(short, "\r\n"); i >= 0 {
+		short = short[:i]
+	}
+	format := "%q"
+	if strings.ContainsAny(short, `"\`) {
+		format = "%#q"
+	}
+	if len(short) < len(text) {
+		return fmt.Sprintf(format+"...", strings.ToValidUTF8(short, ""))
+	}
+	return fmt.Sprintf(format, short)
+}

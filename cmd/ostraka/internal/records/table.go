@@ -2,235 +2,214 @@ package records
 
 import (
 	"bytes"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 )
 
-// tableDecoder reads the rows of a CSV or TSV.
-type tableDecoder struct {
-	columns columns
-	// header is passed over where it comes again, as in an export that went on behind another; nil: such a row may be a record.
-	header []string
-	// width is how many columns a row may have: as many as the header, or two where there is none and nobody has chosen; 0: any number.
+// table decodes the rows of a CSV or TSV file.
+type table struct {
+	*Reader
+	// delimiters are those that the file may have, the likeliest first.
+	delimiters []byte
+	splitter   splitter
+	dialect    Dialect
+
+	// names is the header, or nil. exported: it is that of an export.
+	names    []string
+	exported bool
+	columns  columns
+	// width bounds the cells of a row that are not empty; 0: any number.
 	width int
-	// split cuts the record that begins with a line into fields, valid until the next call.
-	split func(first []byte, lines *lineReader) ([][]byte, error)
-	// raw is the record as it stands, kept only if a column asks for it.
-	raw     []byte
-	keepRaw bool
+	// rows counts the records so far. totalLine is the line of the last one, if its key looks like a total's.
+	rows, totalLine int64
 }
 
-func newTableDecoder(lines *lineReader, o ReadOptions) (*tableDecoder, error) {
-	d := new(tableDecoder)
+func newTable(r *Reader) *table {
+	t := &table{Reader: r, splitter: splitter{trim: r.o.TrimSpace, max: r.o.LineBytesMax}}
 	switch {
-	case o.Format == TSV && o.Delimiter != 0:
-		return nil, fmt.Errorf("%w: a TSV has tabs; for another delimiter the format is csv", ErrDelimiter)
-	case o.Format == TSV:
-		d.split = d.splitTSV
+	case r.o.Delimiter != 0:
+		t.delimiters = []byte{r.o.Delimiter}
+	case r.o.Dialect != "":
+		t.delimiters = []byte{'\t'}
+	case r.o.Format == TSV:
+		t.delimiters = []byte("\t,;|")
 	default:
-		if o.Delimiter == 0 {
-			o.Delimiter = ','
-		}
-		if !validDelimiter(o.Delimiter) {
-			return nil, ErrDelimiter
-		}
-		d.split = (&csvSplitter{table: d, delimiter: o.Delimiter}).split
+		t.delimiters = []byte(",;\t|")
 	}
-	var header []string
-	if !o.NoHeader {
-		var err error
-		if header, err = d.readHeader(lines); err != nil {
-			return nil, err
-		}
-		if header == nil {
-			return d, nil // an empty input has no records either
-		}
-	}
-	var err error
-	d.width = len(header)
-	if o.NoHeader && o.KeyColumn == "" && o.ValueColumn == "" {
-		d.width = 2
-	}
-	d.columns, err = resolveColumns(header, o)
-	d.keepRaw = d.columns.key == wholeLine || d.columns.value == wholeLine
-	if d.columns.key >= 0 && d.columns.keyBase64 >= 0 { // no record has both
-		d.header = header
-	}
-	return d, err
+	t.useDelimiter(t.delimiters[0])
+	return t
 }
 
-// errHeader: the row is the header once more.
-var errHeader = errors.New("a header")
-
-func validDelimiter(b byte) bool {
-	letter := b|0x20 >= 'a' && b|0x20 <= 'z'
-	digit := b >= '0' && b <= '9'
-	return b != 0 && b < 0x80 && b != '"' && b != '\n' && b != '\r' && !letter && !digit
-}
-
-// readHeader returns the names of the first line that is not empty; nil: there is none.
-func (d *tableDecoder) readHeader(lines *lineReader) ([]string, error) {
-	for {
-		line, err := lines.next()
-		switch {
-		case errors.Is(err, io.EOF):
-			return nil, nil
-		case err != nil:
-			return nil, fmt.Errorf("header: %w", err)
-		case len(content(line)) == 0:
-			continue
-		}
-		fields, err := d.split(line, lines)
-		if err != nil {
-			return nil, fmt.Errorf("header: %w", err)
-		}
-		header := make([]string, len(fields))
-		for i, f := range fields {
-			header[i] = strings.TrimSpace(string(f))
-		}
-		return header, nil
+func (t *table) useDelimiter(delimiter byte) {
+	t.splitter.delimiter = delimiter
+	if delimiter == '\t' && (t.o.Format == TSV || t.o.Dialect != "") {
+		t.useDialect(t.o.Dialect)
+	} else {
+		t.useDialect(Quoted)
 	}
 }
 
-// findColumn finds a column by its name in the header, or by its number from 1.
-func findColumn(header []string, name string) (int, error) {
-	if i := slices.Index(header, name); i >= 0 {
-		return i, nil
-	}
-	n, err := strconv.Atoi(name)
-	switch {
-	case err != nil && header == nil:
-		return 0, fmt.Errorf("%w: %q is no number, and there is no header to look it up in", ErrColumn, name)
-	case err != nil:
-		return 0, fmt.Errorf("%w: %q is neither a number nor in the header, which has %q", ErrColumn, name, header)
-	case n < 0 || n > len(header) && header != nil:
-		return 0, fmt.Errorf("%w: %d, the header has %d columns", ErrColumn, n, len(header))
-	case n == 0:
-		return wholeLine, nil
-	}
-	return n - 1, nil
-}
+func (t *table) useDialect(d Dialect) { t.dialect, t.splitter.quotes = d, d == Quoted }
 
-func (d *tableDecoder) decode(first []byte, lines *lineReader) (Record, error) {
-	d.raw = d.raw[:0]
-	fields, err := d.split(first, lines)
+func (t *table) next() (Record, error) {
+	cells, err := t.splitter.split(t.in.line)
+	if errors.Is(err, io.EOF) && t.totalLine > 0 {
+		t.line = t.totalLine
+		t.warnOnce("total", "the last row looks like a total, and is imported like any other")
+	}
 	if err != nil {
 		return Record{}, err
 	}
-	if d.header != nil && slices.EqualFunc(fields, d.header, func(f []byte, name string) bool { return string(f) == name }) {
-		return Record{}, errHeader
+	if t.isBlank(cells) || t.isRepeatedHeader(cells) {
+		return Record{}, errNoRecord
 	}
-	if d.width > 0 && len(fields) > d.width && len(bytes.Join(fields[d.width:], nil)) > 0 { // empty ones are what spreadsheets leave behind
-		return Record{}, fmt.Errorf("%w: %d columns where %d are expected: is there a delimiter within a value?", ErrSyntax, len(fields), d.width)
-	}
-	var r Record
-	c := d.columns
-	if r.Key, err = d.cell(fields, c.key, c.keyBase64); err != nil {
-		return Record{}, fmt.Errorf("key: %w", err)
-	}
-	if r.Value, err = d.cell(fields, c.value, c.valueBase64); err != nil {
-		return Record{}, fmt.Errorf("value: %w", err)
-	}
-	if c.ttl >= 0 && c.ttl < len(fields) && len(fields[c.ttl]) > 0 {
-		if r.TTL, err = parseTTL(string(fields[c.ttl])); err != nil {
+	if t.dialect == "" {
+		if err := t.checkQuotes(cells); err != nil {
 			return Record{}, err
 		}
 	}
-	if last := max(c.lease, c.leaseBase64); last != absent && last < len(fields) {
-		if r.Lease, err = d.cell(fields, c.lease, c.leaseBase64); err != nil {
+	if t.width > 0 && len(cells) > t.width && filled(cells[t.width:]) > 0 { // spreadsheets leave empty ones behind
+		return Record{}, t.tooWide(len(cells))
+	}
+	record, err := t.record(cells)
+	if err == nil {
+		t.checkRecord(record)
+	}
+	return record, err
+}
+
+func (t *table) isBlank(cells [][]byte) bool {
+	// In an export, white space can be a key.
+	return filled(cells) == 0 && !(t.exported && len(cells) == t.width && len(cells[0]) > 0)
+}
+
+// isRepeatedHeader recognizes the header of a second export that was appended. In other files the row may be a record.
+func (t *table) isRepeatedHeader(cells [][]byte) bool {
+	same := func(cell []byte, name string) bool { return string(bytes.TrimPrefix(cell, []byte(utf8BOM))) == name }
+	if !slices.EqualFunc(cells, t.names, same) {
+		return false
+	}
+	if key := t.columns.key; key.plain >= 0 && key.coded >= 0 { // no record has both
+		return true
+	}
+	t.warnOnce("repeated header", "the row equals the header, and is imported like any other")
+	return false
+}
+
+func (t *table) tooWide(cells int) error {
+	cause := "is there an unquoted delimiter in a value?"
+	switch {
+	case bytes.ContainsRune(content(t.splitter.raw), '\r'):
+		cause = "does the file mix CR and LF line ends?"
+	case t.o.NoHeader:
+		cause += " If not, choose columns with --key-column and --value-column"
+	}
+	return fmt.Errorf("%d columns, expected %d: %s", cells, t.width, cause)
+}
+
+func (t *table) record(cells [][]byte) (r Record, err error) {
+	c := t.columns
+	if r.Key, err = t.part(cells, c.key); err != nil {
+		return Record{}, fmt.Errorf("key: %w", err)
+	}
+	if r.Value, err = t.part(cells, c.value); err != nil {
+		return Record{}, fmt.Errorf("value: %w", err)
+	}
+	if c.ttl >= 0 && c.ttl < len(cells) {
+		if r.TTL, err = parseTTL(string(cells[c.ttl]), t.o.TTLUnit, true); err != nil {
+			return Record{}, err
+		}
+	}
+	if c.lease != noColumn {
+		if r.Lease, err = t.part(cells, c.lease); err != nil && !errors.Is(err, ErrMissing) {
 			return Record{}, fmt.Errorf("lease: %w", err)
 		}
-		if len(r.Lease) == 0 {
-			r.Lease = nil
-		}
+	}
+	if len(r.Lease) == 0 {
+		r.Lease = nil
 	}
 	return r, nil
 }
 
-// cell copies a part of a row that stands in one of two columns, plain or in base64: where both are there, the one
-// that is not empty.
-func (d *tableDecoder) cell(fields [][]byte, plain, coded int) ([]byte, error) {
-	if plain == wholeLine {
-		return bytes.Clone(content(d.raw)), nil
+// part copies a part of a record out of a row: from the base64 column if that is filled, else from the plain one.
+func (t *table) part(cells [][]byte, c column) ([]byte, error) {
+	if c.plain == wholeLine {
+		return bytes.Clone(content(t.splitter.raw)), t.checkUTF8(t.splitter.raw)
 	}
-	var text []byte
-	if coded != absent && coded < len(fields) {
-		text = fields[coded]
+	required := c.plain
+	if required == absent {
+		required = c.coded
 	}
-	switch {
-	case plain == absent && coded >= len(fields):
-		return nil, fmt.Errorf("%w: column %d of a row of %d", ErrMissing, coded+1, len(fields))
-	case plain != absent && plain >= len(fields):
-		return nil, fmt.Errorf("%w: column %d of a row of %d", ErrMissing, plain+1, len(fields))
-	case len(text) > 0 && plain != absent && len(fields[plain]) > 0:
-		return nil, fmt.Errorf("%w: in columns %d and %d", ErrContradicted, plain+1, coded+1)
-	case len(text) > 0 || plain == absent:
-		return decodeBase64(string(text))
+	if required >= len(cells) {
+		return nil, fmt.Errorf("%w: the row %s has no column %d", ErrMissing, Excerpt(content(t.splitter.raw)), required+1)
 	}
-	return append([]byte{}, fields[plain]...), nil
+	if c.coded == absent || c.coded >= len(cells) || len(cells[c.coded]) == 0 && c.plain != absent {
+		return t.text(cells[c.plain]), t.checkUTF8(cells[c.plain])
+	}
+	if c.plain != absent && len(cells[c.plain]) > 0 {
+		return nil, fmt.Errorf("given twice, in columns %d and %d", c.plain+1, c.coded+1)
+	}
+	return decodeBase64(bytes.TrimPrefix(cells[c.coded], []byte(textMark)))
 }
 
-func decodeBase64(text string) ([]byte, error) {
-	decoded, err := base64.StdEncoding.DecodeString(text)
-	if err != nil {
-		return nil, fmt.Errorf("%w: base64: %w", ErrSyntax, err)
+// text copies a cell, with its escapes replaced if the dialect has any.
+func (t *table) text(cell []byte) []byte {
+	if t.dialect == Quoted || t.dialect == Raw {
+		return append([]byte{}, cell...)
 	}
-	return decoded, nil
+	text := unescapeTSV(cell)
+	if t.dialect == "" && len(text) < len(cell) {
+		t.warnOnce("escapes", `backslashes are read as escapes (\t, \n, \r, \\), here in %s; to keep them `+
+			"as written add --tsv-dialect raw, or confirm with --tsv-dialect escaped", Excerpt(cell))
+	}
+	return text
 }
 
-// ttlMillisMax keeps a TTL within time.Duration.
-const ttlMillisMax = int64(1<<63-1) / int64(time.Millisecond)
-
-func parseTTL(text string) (time.Duration, error) {
-	ms, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || ms < 1 || ms > ttlMillisMax {
-		return 0, fmt.Errorf("%w: %s %q is no positive number of milliseconds", ErrSyntax, nameTTL, text)
+// isQuoted reports whether a cell is one that a spreadsheet could have quoted.
+func isQuoted(cell []byte) bool {
+	if len(cell) < 2 || cell[0] != '"' || cell[len(cell)-1] != '"' {
+		return false
 	}
-	return time.Duration(ms) * time.Millisecond, nil
+	inner := cell[1 : len(cell)-1]
+	return bytes.Count(inner, []byte(`"`)) == 2*bytes.Count(inner, []byte(`""`))
 }
 
-func (d *tableDecoder) keep(line []byte) {
-	if d.keepRaw {
-		d.raw = append(d.raw, line...)
-	}
-}
-
-func (d *tableDecoder) splitTSV(first []byte, _ *lineReader) ([][]byte, error) {
-	d.keep(first)
-	fields := bytes.Split(content(first), []byte("\t"))
-	for i, f := range fields {
-		fields[i] = unescapeTSV(f)
-	}
-	return fields, nil
-}
-
-// unescapeTSV works in place. A backslash before anything but t, n, r and \ stands for itself: files that know
-// nothing of escapes are full of those.
-func unescapeTSV(f []byte) []byte {
-	from := bytes.IndexByte(f, '\\')
-	if from < 0 {
-		return f
-	}
-	out := f[:from]
-	for i := from; i < len(f); i++ {
-		if f[i] == '\\' && i+1 < len(f) {
-			if plain, ok := tsvUnescapes[f[i+1]]; ok {
-				out = append(out, plain)
-				i++
-				continue
-			}
+// checkQuotes looks for a spreadsheet's quoting in a TSV file of unknown dialect. Doubled quotes inside quotes are all
+// but proof of it. Other quotes may well be part of the data, as around a JSON string.
+func (t *table) checkQuotes(cells [][]byte) error {
+	const hint = `add --tsv-dialect quoted (the same as --format csv --delimiter '\t') if a spreadsheet saved the file, ` +
+		"or --tsv-dialect raw to keep the quotes"
+	for _, i := range []int{t.columns.key.plain, t.columns.value.plain} {
+		if i < 0 || i >= len(cells) || !bytes.HasPrefix(cells[i], []byte(`"`)) {
+			continue
 		}
-		out = append(out, f[i])
+		if isQuoted(cells[i]) && bytes.Count(cells[i], []byte(`"`)) > 2 {
+			return fileErrorf(hint, "the cell %s is quoted as a spreadsheet does it", Excerpt(cells[i]))
+		}
+		t.warnOnce("quotes", "the cell %s is stored with its quotes; %s", Excerpt(cells[i]), hint)
 	}
-	return out
+	return nil
 }
 
-var tsvUnescapes = map[byte]byte{'t': '\t', 'n': '\n', 'r': '\r', '\\': '\\'}
-
-var tsvEscaper = strings.NewReplacer("\t", `\t`, "\n", `\n`, "\r", `\r`, `\`, `\\`)
+// checkRecord warns of a record that suggests that the file is laid out otherwise than it is read.
+func (t *table) checkRecord(r Record) {
+	t.rows++
+	t.totalLine = 0
+	isTotal := func(word string) bool { return len(word) == len(r.Key) && strings.EqualFold(word, string(r.Key)) }
+	if t.rows > 1 && !t.exported && slices.ContainsFunc([]string{"total", "totals", "grand total", "sum"}, isTotal) {
+		t.totalLine = t.line
+	}
+	if t.rows > 1 || !t.o.NoHeader && !t.numbered() {
+		return
+	}
+	if fold(Excerpt(r.Key)) == nameKey && fold(Excerpt(r.Value)) == nameValue {
+		t.warnOnce("header as data", "the row looks like a header, and is imported like any other")
+	}
+	if i := bytes.IndexAny(r.Key, ";\t"); i >= 0 && len(t.delimiters) > 1 && t.dialect == Quoted {
+		t.warnOnce("delimiter", "the key %s contains %q; if that is the delimiter, add --delimiter %[2]q",
+			Excerpt(r.Key), r.Key[i])
+	}
+}

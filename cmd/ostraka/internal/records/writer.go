@@ -5,11 +5,14 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"io"
+	"regexp"
 	"strconv"
+	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
-// Line is a record as JSON lines have it.
+// Line is a record as a line of JSON.
 type Line struct {
 	Key         *string `json:"key,omitempty"`
 	KeyBase64   *string `json:"key_base64,omitempty"`
@@ -42,32 +45,32 @@ func PlainOrCoded(b []byte) (plain, coded *string) {
 	return nil, &s
 }
 
-// Writer writes records in the form that a Reader with default options reads back, byte for byte. A CSV or TSV
-// begins with the header key, value, key_base64, value_base64, version, ttl_ms, lease, lease_base64.
+// Writer writes records so that a Reader with default options reads back the same bytes.
 type Writer struct {
-	out    *bufio.Writer
-	json   *json.Encoder
-	row    func(cells [][]byte)
-	line   []byte
-	headed bool
+	out *bufio.Writer
+	// json is nil for CSV and TSV, which have a delimiter and a way to escape a cell instead.
+	json      *json.Encoder
+	delimiter string
+	escape    func(cell string) string
 }
 
-// NewWriter buffers: call Flush at the end. Errors: ErrFormat.
-func NewWriter(w io.Writer, f Format) (*Writer, error) {
-	if _, err := ParseFormat(string(f)); err != nil {
-		return nil, err
-	}
+// NewWriter buffers: call Flush at the end. The format must be JSONLines, CSV or TSV.
+func NewWriter(w io.Writer, f Format) *Writer {
 	writer := &Writer{out: bufio.NewWriterSize(w, 64<<10)}
 	switch f {
 	case JSONLines:
 		writer.json = json.NewEncoder(writer.out)
 		writer.json.SetEscapeHTML(false)
+		return writer
 	case CSV:
-		writer.row = writer.rowCSV
+		writer.delimiter, writer.escape = ",", quoteCSV
 	case TSV:
-		writer.row = writer.rowTSV
+		writer.delimiter, writer.escape = "\t", tsvEscaper.Replace
+	default:
+		panic("records: no writer for format " + f)
 	}
-	return writer, nil
+	writer.writeRow(exportHeader...) // only fills the buffer
+	return writer
 }
 
 // Write writes a record. Errors are the output's.
@@ -75,70 +78,71 @@ func (w *Writer) Write(r Record) error {
 	if w.json != nil {
 		return w.json.Encode(NewLine(r))
 	}
-	if err := w.writeHeader(); err != nil {
-		return err
-	}
-	l := NewLine(r)
-	cells := [][]byte{cell(l.Key), cell(l.Value), cell(l.KeyBase64), cell(l.ValueBase64), nil, nil, cell(l.Lease), cell(l.LeaseBase64)}
-	if l.Version != 0 {
-		cells[4] = strconv.AppendUint(nil, l.Version, 10)
-	}
-	if l.TTLMillis != 0 {
-		cells[5] = strconv.AppendInt(nil, l.TTLMillis, 10)
-	}
-	return w.writeRow(cells)
+	key, keyCoded := cellsOf(r.Key)
+	value, valueCoded := cellsOf(r.Value)
+	lease, leaseCoded := cellsOf(r.Lease)
+	version, ttl := numberCell(r.Version), numberCell(uint64(r.TTL.Milliseconds()))
+	return w.writeRow(key, value, keyCoded, valueCoded, version, ttl, lease, leaseCoded)
 }
 
-// Flush hands on what is buffered, with the header even if there was no record.
-func (w *Writer) Flush() error {
-	if w.json == nil {
-		if err := w.writeHeader(); err != nil {
-			return err
-		}
-	}
-	return w.out.Flush()
-}
+// Flush writes what is buffered.
+func (w *Writer) Flush() error { return w.out.Flush() }
 
-func (w *Writer) writeHeader() error {
-	if w.headed {
-		return nil
-	}
-	w.headed = true
-	var names [][]byte
-	for _, n := range []string{nameKey, nameValue, nameKeyBase64, nameValueBase64, nameVersion, nameTTL, nameLease, nameLeaseBase64} {
-		names = append(names, []byte(n))
-	}
-	return w.writeRow(names)
-}
-
-func (w *Writer) writeRow(cells [][]byte) error {
-	w.line = w.line[:0]
-	w.row(cells)
-	_, err := w.out.Write(append(w.line, '\n'))
-	return err
-}
-
-func cell(s *string) []byte {
-	if s == nil {
-		return nil
-	}
-	return []byte(*s)
-}
-
-func (w *Writer) rowCSV(cells [][]byte) {
-	for i, c := range cells {
+func (w *Writer) writeRow(cells ...string) error {
+	for i, cell := range cells {
 		if i > 0 {
-			w.line = append(w.line, ',')
+			w.out.WriteString(w.delimiter)
 		}
-		w.line = appendCSV(w.line, c, ',')
+		w.out.WriteString(w.escape(cell))
 	}
+	return w.out.WriteByte('\n') // a bufio.Writer's first error sticks
 }
 
-func (w *Writer) rowTSV(cells [][]byte) {
-	for i, c := range cells {
-		if i > 0 {
-			w.line = append(w.line, '\t')
-		}
-		w.line = append(w.line, tsvEscaper.Replace(string(c))...)
+func numberCell(n uint64) string {
+	if n == 0 {
+		return ""
 	}
+	return strconv.FormatUint(n, 10)
 }
+
+// textMark precedes base64 that begins with a plus sign, which a spreadsheet would take for a formula too.
+const textMark = "'"
+
+// cellsOf returns bytes as a plain cell or, if they are not UTF-8 or could be a formula, as a base64 cell. The usual
+// defence, an apostrophe before the text, would change the data for every other program that reads the file.
+func cellsOf(b []byte) (plain, coded string) {
+	if text := string(b); utf8.Valid(b) && !couldBeFormula(text) {
+		return text, ""
+	}
+	if coded = base64.StdEncoding.EncodeToString(b); coded[0] == '+' {
+		return "", textMark + coded
+	}
+	return "", coded
+}
+
+var negativeNumber = regexp.MustCompile(`^-\d+(\.\d+)?([eE][+-]?\d+)?$`)
+
+// couldBeFormula reports whether a spreadsheet might evaluate a cell. Importers may drop leading spaces and quotes, and
+// split at semicolons and tabs whatever the file's delimiter is. A negative number is only a number, and stays readable.
+func couldBeFormula(cell string) bool {
+	if strings.HasPrefix(cell, "\t") || strings.HasPrefix(cell, "\r") {
+		return true
+	}
+	for piece := range strings.FieldsFuncSeq(cell, func(r rune) bool { return r == ';' || r == '\t' }) {
+		piece = strings.TrimLeftFunc(piece, func(r rune) bool { return r == '"' || r == ' ' || !unicode.IsPrint(r) })
+		first, _ := utf8.DecodeRuneInString(piece)
+		if strings.ContainsRune("=+-@＝＋－＠", first) && !negativeNumber.MatchString(piece) {
+			return true
+		}
+	}
+	return false
+}
+
+func quoteCSV(cell string) string {
+	if !strings.ContainsAny(cell, ",\"\r\n") {
+		return cell
+	}
+	return `"` + strings.ReplaceAll(cell, `"`, `""`) + `"`
+}
+
+var tsvEscaper = strings.NewReplacer("\t", `\t`, "\n", `\n`, "\r", `\r`, `\`, `\\`)
