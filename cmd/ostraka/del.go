@@ -69,7 +69,7 @@ func (a *app) delKeys(ctx context.Context, kv keyValue, keys [][]byte, asJSON bo
 
 func (a *app) delPrefixes(ctx context.Context, kv keyValue, prefixes [][]byte, asJSON bool) (err error) {
 	var d deletion
-	bar := a.newCounter("deleting")
+	bar := a.newCounter("deleting keys")
 	for i := 0; i < len(prefixes) && err == nil; i++ {
 		err = d.deletePrefix(ctx, kv, prefixes[i], bar)
 	}

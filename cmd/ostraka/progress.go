@@ -39,8 +39,6 @@ func (a *app) newCounter(what string) *progress {
 		progressbar.OptionSetWriter(unescaped(a.err)),
 		progressbar.OptionSetDescription(what),
 		progressbar.OptionShowCount(),
-		progressbar.OptionShowIts(),
-		progressbar.OptionSetItsString("keys"),
 		progressbar.OptionSetSpinnerChangeInterval(0), // no goroutine that draws after end
 		progressbar.OptionThrottle(100*time.Millisecond),
 	)}
