@@ -111,7 +111,7 @@ Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoint
 	add(groupTools, a.benchCommand(), a.walCommand(), a.versionCommand())
 	root.SetHelpCommandGroupID(groupTools)
 	root.SetCompletionCommandGroupID(groupTools)
-	a.prepare(root)
+	a.prepare(root, fileKeys(root))
 	return root
 }
 
@@ -119,7 +119,8 @@ Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoint
 func help(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 // prepare adds what all commands share: the syntax of numbers, and settings that are applied before their own code.
-func (a *app) prepare(cmd *cobra.Command) {
+// knownKeys are those that a configuration file may have.
+func (a *app) prepare(cmd *cobra.Command, knownKeys []string) {
 	checkNumbers(cmd.Flags())
 	if check := cmd.Args; check != nil && !cmd.HasSubCommands() {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -131,7 +132,7 @@ func (a *app) prepare(cmd *cobra.Command) {
 	}
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-			if a.skippedKeys, err = applySettings(cmd.Flags(), fileKeys(cmd.Root()), a.lookupEnv); err != nil {
+			if a.skippedKeys, err = applySettings(cmd.Flags(), knownKeys, a.lookupEnv); err != nil {
 				return err
 			}
 			if timeout, err := cmd.Flags().GetDuration(flagTimeout); err == nil && timeout <= 0 {
@@ -142,6 +143,6 @@ func (a *app) prepare(cmd *cobra.Command) {
 		}
 	}
 	for _, c := range cmd.Commands() {
-		a.prepare(c)
+		a.prepare(c, knownKeys)
 	}
 }

@@ -170,6 +170,9 @@ func TestClientsAcceptTheServersFile(t *testing.T) {
 	if f.ostraka(t, "", env, "get", "k"); strings.Join(f.reached.endpoints, ",") != "env:1" {
 		t.Errorf("the file overrode the environment: %v", f.reached.endpoints)
 	}
+	if got := f.ostraka(t, "set k v", env, "repl"); got.code != 0 {
+		t.Errorf("in the repl, which has no server command: %+v", got)
+	}
 	if got := f.ostraka(t, "", nil, "get", "k", "--config", configFile(t, "colour = 1")); got.code != exitUsage {
 		t.Errorf("a key that no command knows: %+v", got)
 	}
