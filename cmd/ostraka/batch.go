@@ -31,11 +31,11 @@ A comparison has a "key" and one of "exists" (true or false), "version" and "val
 and these fields, of which those in brackets are optional:
 
 %s
-Bytes that are not UTF-8 go in "key_base64", "value_base64", "old_base64" and "lease_base64". All keys must be in one slot:
-give them the same hash tag, as in {order-7}total and {order-7}items.
+Bytes that are not UTF-8 go in "key_base64", "value_base64", "old_base64" and "lease_base64". All keys must be in one
+slot: give them the same hash tag, as in {order-7}total and {order-7}items.
 
-Prints each operation's key and result. If an operation fails, such as incr of a text, nothing is applied and the error
-names it. If a comparison fails and there is no "else", nothing is applied and the exit code is 4.`
+Prints each operation's key and result. If an operation fails, such as incr of a text, nothing is applied and the
+error names it. If a comparison fails and there is no "else", nothing is applied and the exit code is 4.`
 
 // batchBytesMax is more than the largest batch that a cluster accepts takes in base64.
 const batchBytesMax = 256 << 20

@@ -31,7 +31,8 @@ func (a *app) clusterCommand() *cobra.Command {
 		Args:    noSuchCommand,
 		RunE:    help,
 	}
-	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.replaceCommand(), a.verifyCommand(), a.slotsCommand(), a.configureCommand(), a.upgradeCommand(), a.clockCommand())
+	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.replaceCommand(), a.verifyCommand(), a.slotsCommand(),
+		a.configureCommand(), a.upgradeCommand(), a.clockCommand())
 	return cmd
 }
 
@@ -43,9 +44,9 @@ func (a *app) bootstrapCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bootstrap --nodes ID=HOST:PORT,…",
 		Short: "Create a cluster from new nodes",
-		Long: `Creates a cluster from running nodes that do not belong to one yet. Give the addresses at which the nodes
-reach each other. It is refused if a node belongs to another cluster. Repeating it with the same arguments is safe: it
-finishes an interrupted bootstrap, or confirms a complete one.`,
+		Long: `Creates a cluster from running nodes that do not belong to one yet. Give the addresses at which the
+nodes reach each other. It is refused if a node belongs to another cluster. Repeating it with the same arguments is
+safe: it finishes an interrupted bootstrap, or confirms a complete one.`,
 		Example: `  ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400
   ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400 --zones n1=east,n2=west,n3=north --shards 16`,
 		Args: cobra.NoArgs,
@@ -137,8 +138,8 @@ func (a *app) statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show nodes and shards",
-		Long: `Shows the state of all nodes and shards. Any node can answer, but one that is not yet in a cluster knows only
-itself. A shard's keys and bytes are as its leader counts them.`,
+		Long: `Shows the state of all nodes and shards. Any node can answer, but one that is not yet in a cluster
+knows only itself. A shard's keys and bytes are as its leader counts them.`,
 		Example: "  ostraka cluster status\n  ostraka cluster status --json | jq '.shards[] | select(.leader == \"\")'",
 		Args:    cobra.NoArgs,
 	}
@@ -177,36 +178,42 @@ func (a *app) printStatus(s *client.Status) error {
 		leads[sh.Leader]++
 	}
 	for _, n := range s.Nodes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", n.ID, n.Address, n.State, orDash(n.Zone), leads[n.ID], memoryOf(n), orDash(n.Build))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
+			n.ID, n.Address, n.State, orDash(n.Zone), leads[n.ID], memoryOf(n), orDash(n.Build))
 	}
 	for _, n := range s.Nodes {
 		if n.MetaReplica != "" && n.MetaReplica != "ok" {
 			fmt.Fprintf(t, "\nthe meta group's replica on %s is %s\n", n.ID, n.MetaReplica)
 		}
 		if n.Sync != "" && n.Sync != "always" {
-			fmt.Fprintf(t, "\nWARNING: %s runs with --sync %s: a power failure can lose acknowledged writes\n", n.ID, n.Sync)
+			fmt.Fprintf(t, "\nWARNING: %s runs with --sync %s: a power failure can lose acknowledged writes\n",
+				n.ID, n.Sync)
 		}
 	}
 	for _, n := range s.Nodes {
 		if n.MemoryOver {
-			fmt.Fprintf(t, "\nWARNING: %s is over its memory limit: its shards refuse writes that need more memory\n", n.ID)
+			fmt.Fprintf(t, "\nWARNING: %s is over its memory limit: its shards refuse writes that need more memory\n",
+				n.ID)
 		}
 	}
 	switch next := nextLevel(s); {
 	case s.ClusterID == "":
 		fmt.Fprintln(t, "\nno cluster yet: `ostraka cluster bootstrap --nodes ID=HOST:PORT,…` creates one")
-	case len(s.Shards) == 0 && slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State == "starting" }):
+	case len(s.Shards) == 0 &&
+		slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State == "starting" }):
 		fmt.Fprintln(t, "\nnot serving yet: the node is starting and replays its log first")
 	case len(s.Shards) == 0:
 		fmt.Fprintln(t, "\nnot serving yet: if `ostraka cluster bootstrap` was interrupted, run it again")
 	case next > s.FormatLevel:
-		fmt.Fprintf(t, "\nall nodes support format level %d, the cluster is at %d: `ostraka cluster upgrade`\n", next, s.FormatLevel)
+		fmt.Fprintf(t, "\nall nodes support format level %d, the cluster is at %d: `ostraka cluster upgrade`\n",
+			next, s.FormatLevel)
 	}
 	if len(s.Shards) > 0 {
 		fmt.Fprintln(t, "\nSHARD\tSLOTS\tLEADER\tREPLICAS\tTERM\tKEYS\tBYTES")
 	}
 	for _, sh := range s.Shards {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%d\t%d\t%s\n", sh.ID, strings.Join(sh.Ranges, ","), orDash(sh.Leader), replicaNames(sh.Replicas), sh.Term, sh.Keys, readableBytes(sh.Bytes))
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%d\t%d\t%s\n", sh.ID, strings.Join(sh.Ranges, ","), orDash(sh.Leader),
+			replicaNames(sh.Replicas), sh.Term, sh.Keys, readableBytes(sh.Bytes))
 	}
 	for _, sh := range s.Shards {
 		if sh.Alarm != "" {

@@ -14,8 +14,8 @@ func (a *app) configureCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set SETTING VALUE",
 		Short: "Change a cluster-wide setting",
-		Long: `Changes a setting on all nodes, within seconds and permanently. "ostraka cluster status --json" shows it.
-The only setting is eviction, which says what to delete when a node approaches its --max-memory:
+		Long: `Changes a setting on all nodes, within seconds and permanently. "ostraka cluster status --json" shows
+it. The only setting is eviction, which says what to delete when a node approaches its --max-memory:
 
   none  nothing: writes that need more memory are refused (the default)
   lru   the least recently used keys

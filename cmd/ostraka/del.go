@@ -79,7 +79,8 @@ func (a *app) delPrefixes(ctx context.Context, kv keyValue, prefixes [][]byte, a
 	}
 	err = errors.Join(err, a.printDeletion(d, asJSON))
 	if err == nil && d.Deleted == 0 && len(prefixes[0]) > 0 {
-		return withGlobHint(fmt.Errorf("prefix %w", about(prefixes[0], client.ErrNotFound)), prefixes[0], "del --prefix")
+		return withGlobHint(fmt.Errorf("prefix %w",
+			about(prefixes[0], client.ErrNotFound)), prefixes[0], "del --prefix")
 	}
 	return err
 }
@@ -114,8 +115,10 @@ func (d *deletion) deletePrefix(ctx context.Context, kv keyValue, prefix []byte,
 		bar.count(int64(d.Deleted))
 		keys = nil
 		// One error stands for a whole batch. An unknown outcome is the one that must not be hidden.
-		if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, client.ErrOutcomeUnknown) }); i >= 0 {
-			return errs[i]
+		for _, err := range errs {
+			if errors.Is(err, client.ErrOutcomeUnknown) {
+				return err
+			}
 		}
 		return cmp.Or(errs...)
 	}

@@ -29,11 +29,11 @@ const (
 const devLong = `Runs a cluster of real processes on this machine and prints its addresses once it is ready. Node i
 listens for gRPC on base port + 10(i-1), and for HTTP on the next port.
 
-Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exits, or you kill it to see what happens,
-the others keep running and the command that restarts it is printed.
+Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exits, or you kill it to see what
+happens, the others keep running and the command that restarts it is printed.
 
-With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory that is
-removed on exit. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
+With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory
+that is removed on exit. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
 
 // devFlags are those of dev.
 type devFlags struct {
@@ -127,8 +127,10 @@ func (a *app) dev(ctx context.Context, f devFlags, serverArgs []string) (failed 
 }
 
 // readyDev makes a new cluster of the nodes and waits until every shard has a leader.
-func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes []dev.Node, children *dev.Children) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, devReadyWithin, fmt.Errorf("%w: the cluster is not ready after %s", client.ErrUnavailable, devReadyWithin))
+func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes []dev.Node,
+	children *dev.Children) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, devReadyWithin, fmt.Errorf("%w: the cluster is not ready after %s",
+		client.ErrUnavailable, devReadyWithin))
 	defer cancel()
 	// A node that ends now would leave everybody waiting for it.
 	ctx, release := children.WhileAllRun(ctx)
@@ -212,7 +214,7 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 		kept = "removed on exit; --data-dir keeps it"
 	}
 	fmt.Fprintf(&b, "\nData: %s (%s)\n\nTry, in another terminal:\n\n", dir, kept)
-	if f.basePort != 7400 || len(endpoints) > 1 { // the first node's usual address is the default, and that node may die
+	if f.basePort != 7400 || len(endpoints) > 1 { // the default endpoint is only the first node, which may die
 		fmt.Fprintf(&b, "  export OSTRAKA_ENDPOINTS=%s\n", strings.Join(endpoints, ","))
 	}
 	fmt.Fprintf(&b, `  %[1]s set greeting hello

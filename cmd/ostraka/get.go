@@ -65,9 +65,9 @@ func (a *app) mgetCommand() *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:   "mget KEY…",
 		Short: "Print several keys and their values",
-		Long: `Prints a line "key<TAB>value" for each key that exists, in the order given, or a JSON line with --json. Keys
-and values with unprintable characters are quoted. Missing keys are named on stderr, and the exit code is then 3. The keys
-are read separately, not from one snapshot.`,
+		Long: `Prints a line "key<TAB>value" for each key that exists, in the order given, or a JSON line with
+--json. Keys and values with unprintable characters are quoted. Missing keys are named on stderr, and the exit code
+is then 3. The keys are read separately, not from one snapshot.`,
 		Example: "  ostraka mget a b c\n  ostraka mget a b c --json",
 		Args:    argumentCount(1, unlimited),
 	}, a.mget)
@@ -88,7 +88,7 @@ func (a *app) mget(ctx context.Context, kv keyValue, keys [][]byte, options []cl
 			}
 		}
 	}
-	if err := errors.Join(failed, out.Flush()); err != nil { // a failure decides the exit code before a missing key does
+	if err := errors.Join(failed, out.Flush()); err != nil { // a failure outranks a missing key
 		return err
 	}
 	return missing
@@ -98,8 +98,8 @@ func (a *app) ttlCommand() *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:   "ttl KEY",
 		Short: "Print a key's remaining time to live",
-		Long: `Prints the time until the key expires, or "none". --json adds its version and size. Exits with 3 if the key
-does not exist.`,
+		Long: `Prints the time until the key expires, or "none". --json adds its version and size. Exits with 3 if
+the key does not exist.`,
 		Example: "  ostraka ttl session\n  ostraka ttl session --json",
 		Args:    argumentCount(1, 1),
 	}, a.ttl)
@@ -125,7 +125,7 @@ func (a *app) existsCommand() *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:     "exists KEY…",
 		Short:   "Check whether keys exist",
-		Long:    "Prints how many of the keys exist, without fetching their values. Exits with 3 unless all of them do.",
+		Long:    "Prints how many of the keys exist, without fetching values. Exits with 3 unless all of them do.",
 		Example: "  ostraka exists greeting\n  if ostraka exists a b >/dev/null; then echo both; fi",
 		Args:    argumentCount(1, unlimited),
 	}, a.exists)
@@ -163,8 +163,8 @@ func (a *app) pingCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ping",
 		Short: "Check that the cluster is serving",
-		Long: `Prints PONG once every shard has answered a linearizable read. It waits up to --timeout for a cluster that
-is starting, and then exits with 5.`,
+		Long: `Prints PONG once every shard has answered a linearizable read. It waits up to --timeout for a cluster
+that is starting, and then exits with 5.`,
 		Example: "  ostraka ping\n  ostraka ping --timeout 60 --json",
 		Args:    cobra.NoArgs,
 	}

@@ -66,7 +66,8 @@ func (a *app) value(arg string) ([]byte, error) {
 	case err != nil:
 		return nil, fmt.Errorf("reading the value from stdin: %w", err)
 	case len(value) > valueBytesMost:
-		return nil, fmt.Errorf("the value on stdin: %w", &client.LimitError{Limit: "value_bytes_max", Max: valueBytesMost})
+		return nil, fmt.Errorf("the value on stdin: %w", &client.LimitError{Limit: "value_bytes_max",
+			Max: valueBytesMost})
 	}
 	return value, nil
 }

@@ -3,8 +3,8 @@
 // It owns what people and scripts see: flags, environment variables, configuration files, text formats and exit codes.
 // The work is done elsewhere: package server is a node, client talks to a cluster, and bench measures one.
 //
-// Scripts rely on these contracts: data goes to stdout and everything else to stderr; the exit code comes from the table
-// in exit.go; with --json a command prints one JSON value per line.
+// Scripts rely on these contracts: data goes to stdout and everything else to stderr; the exit code comes from the
+// table in exit.go; with --json a command prints one JSON value per line.
 //
 // Start reading at root.go, which lists the commands, and operations.go, which declares the operations on a key. Code
 // that needs no terminal is under internal/: records (text formats), ingest (the engine of import) and dev (child
@@ -66,8 +66,8 @@ func (a *app) interruptible(parent context.Context) (context.Context, func()) {
 	}
 }
 
-// sameOrder is for how long a second signal is the first once more: timeout(1), for one, signals a process and then its whole group.
-const sameOrder = 100 * time.Millisecond
+// signalDebounce is how long a repeated signal counts as the first: timeout(1) signals a process and then its group.
+const signalDebounce = 100 * time.Millisecond
 
 // obey ends what runs at the first signal, and aborts at each later one.
 func (a *app) obey(signals <-chan os.Signal, end func()) {
@@ -75,14 +75,14 @@ func (a *app) obey(signals <-chan os.Signal, end func()) {
 	first := time.Now()
 	end()
 	for range signals {
-		if time.Since(first) >= sameOrder {
+		if time.Since(first) >= signalDebounce {
 			a.abort.do()
 		}
 	}
 }
 
-// outliveReaders keeps what serves others alive when whoever reads its output ends, as a journal that is restarted, or the tee behind it at a Ctrl-C: by
-// default the next line that it writes would kill it.
+// outliveReaders keeps a server alive when the reader of its output exits, such as a journal that is restarted. By
+// default its next log line would kill it.
 func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
 
 // abort is what a second signal does: by default it ends the process at once.

@@ -167,7 +167,8 @@ func take[T any](from members, name string, value *T) error {
 	delete(from, name)
 	err := json.Unmarshal(text, value)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%q must be %s, not a JSON %.40s", name, cmp.Or(jsonTypes[wrong.Type.String()], "a list"), wrong.Value)
+		return fmt.Errorf("%q must be %s, not a JSON %.40s",
+			name, cmp.Or(jsonTypes[wrong.Type.String()], "a list"), wrong.Value)
 	}
 	if err != nil {
 		return fmt.Errorf("%q: %w", name, err)

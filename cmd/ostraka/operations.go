@@ -46,8 +46,8 @@ var operations = []operation{{
 	long: `Prints the value exactly as it is stored. Only at a terminal, control characters are escaped and a final
 newline is added. Exits with 3 if the key does not exist.
 
---json adds the version and TTL, and describes the state that was read: index is the shard's log index, age_ms bounds the
-age of a stale read, and token can be passed to --at-least so that a later read sees nothing older.`,
+--json adds the version and TTL, and describes the state that was read: index is the shard's log index, age_ms bounds
+the age of a stale read, and token can be passed to --at-least so that a later read sees nothing older.`,
 	example: `  ostraka get greeting
   ostraka get photo >photo.jpg
   ostraka get greeting --json --stale --max-age 2s`,
@@ -59,8 +59,8 @@ age of a stale read, and token can be passed to --at-least so that a later read 
 	aliases: []string{"put"},
 	short:   "Set a key's value",
 	long: `Sets a key and prints OK, or its new version with --json. A VALUE of - is read from stdin. Any other value
-that begins with a dash, except a number, must come after --. If a condition is not met, nothing is written and the exit
-code is 4.
+that begins with a dash, except a number, must come after --. If a condition is not met, nothing is written and the
+exit code is 4.
 
 Redis's options are accepted after the value: EX SECONDS, PX MILLISECONDS, NX, XX, KEEPTTL and GET.`,
 	example: `  ostraka set greeting hello --ttl 10m
@@ -78,8 +78,8 @@ Redis's options are accepted after the value: EX SECONDS, PX MILLISECONDS, NX, X
 	name:    "del",
 	aliases: []string{"delete"},
 	short:   "Delete keys",
-	long: `Deletes keys and prints how many existed. Exits with 3 if none did. Each key is deleted separately; use batch
-to delete several atomically.
+	long: `Deletes keys and prints how many existed. Exits with 3 if none did. Each key is deleted separately; use
+batch to delete several atomically.
 
 With --prefix, deletes every key that begins with one of the arguments. Keys written meanwhile may survive. If it is
 interrupted, run it again. An empty prefix, as from an unset shell variable, is refused: --all deletes every key.`,
@@ -93,8 +93,9 @@ interrupted, run it again. An empty prefix, as from an unset shell variable, is 
 }, {
 	name:  "cas",
 	short: "Set a key if it has the expected value",
-	long: `Compare-and-set: writes NEW if the key's value is OLD, and keeps its TTL. If the value differs or the key does
-not exist, nothing is written and the exit code is 4. To require that a key does not exist, use set --if-absent.`,
+	long: `Compare-and-set: writes NEW if the key's value is OLD, and keeps its TTL. If the value differs or the key
+does not exist, nothing is written and the exit code is 4. To require that a key does not exist, use set
+--if-absent.`,
 	example:  "  ostraka cas state open closed\n  ostraka cas temperature -5 -6",
 	operands: []operand{oldOperand, newOperand},
 	inBatch:  func(in *input) client.Op { return client.CompareAndSet(in.key, in.old, in.value) },
@@ -119,8 +120,8 @@ its TTL. After exit code 6 the addition may have been applied: read the key befo
 }, {
 	name:  "append",
 	short: "Append to a key's value",
-	long: `Appends to a key's value and prints its new length in bytes. A missing key counts as empty. The key keeps its
-TTL. A VALUE of - is read from stdin.`,
+	long: `Appends to a key's value and prints its new length in bytes. A missing key counts as empty. The key keeps
+its TTL. A VALUE of - is read from stdin.`,
 	example:  "  ostraka append log 'one more line'\n  ostraka append log - <more.txt",
 	operands: []operand{valueOperand},
 	inBatch:  func(in *input) client.Op { return client.Append(in.key, in.value) },
@@ -132,8 +133,8 @@ TTL. A VALUE of - is read from stdin.`,
 }, {
 	name:  "expire",
 	short: "Set a key's time to live",
-	long: `Makes the key expire after TTL, which is a number of seconds or a duration such as 500ms or 24h. Exits with 3
-if the key does not exist.`,
+	long: `Makes the key expire after TTL, which is a number of seconds or a duration such as 500ms or 24h. Exits
+with 3 if the key does not exist.`,
 	example:  "  ostraka expire session 100\n  ostraka expire session 30m",
 	operands: []operand{ttlOperand},
 	inBatch:  func(in *input) client.Op { return client.Expire(in.key, *in.ttl) },
@@ -154,8 +155,8 @@ if the key does not exist.`,
 }, {
 	name:  "touch",
 	short: "Give a key a new version",
-	long: `Gives the key a new version and keeps its value and TTL, so that writes conditional on the old version fail.
-Exits with 3 if the key does not exist.`,
+	long: `Gives the key a new version and keeps its value and TTL, so that writes conditional on the old version
+fail. Exits with 3 if the key does not exist.`,
 	example: "  ostraka touch config",
 	inBatch: func(in *input) client.Op { return client.Touch(in.key) },
 	result:  okResult,
@@ -193,7 +194,8 @@ func (a *app) operationCommands() (commands []*cobra.Command) {
 }
 
 func (a *app) operationCommand(op *operation) *cobra.Command {
-	cmd := &cobra.Command{Use: op.name + " KEY", Aliases: op.aliases, Short: op.short, Long: op.long, Example: op.example}
+	cmd := &cobra.Command{Use: op.name + " KEY",
+		Aliases: op.aliases, Short: op.short, Long: op.long, Example: op.example}
 	if len(op.operands) > 0 {
 		acceptNegativeNumbers(cmd)
 	}

@@ -25,15 +25,17 @@ func (a *app) recoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR…",
 		Short: "Rebuild a cluster offline after permanent loss of quorum",
-		Long: `Rebuilds a cluster from the data directories of its surviving nodes, after so many nodes are permanently lost
-that shards have no quorum. This is a last resort: writes that only the lost nodes had are gone. It is not needed while a
-majority survives or can come back, because damaged and wiped nodes are then rebuilt automatically.
+		Long: `Rebuilds a cluster from the data directories of its surviving nodes, after so many nodes are
+permanently lost that shards have no quorum. This is a last resort: writes that only the lost nodes had are gone. It
+is not needed while a majority survives or can come back, because damaged and wiped nodes are then rebuilt
+automatically.
 
-Stop every node first, and pass all surviving data directories, or copies of them, in one command. For each shard the most
-up-to-date replica is kept. The command shows what may be lost and asks for confirmation. The other replicas are then
-rebuilt from the kept ones, as are nodes that start with an empty directory under a lost node's ID.
+Stop every node first, and pass all surviving data directories, or copies of them, in one command. For each shard the
+most up-to-date replica is kept. The command shows what may be lost and asks for confirmation. The other replicas are
+then rebuilt from the kept ones, as are nodes that start with an empty directory under a lost node's ID.
 
-The rebuilt cluster has a new ID. It refuses a lost node that returns with its old data: remove that node's directory.`,
+The rebuilt cluster has a new ID. It refuses a lost node that returns with its old data: remove that node's
+directory.`,
 		Example: `  ostraka recover --data-dir /var/lib/ostraka
   ostraka recover --data-dir ./n1 --data-dir ./n4 --yes --json`,
 		Args: cobra.NoArgs,
@@ -104,7 +106,8 @@ func (a *app) printRecovery(r server.RecoveryReport) error {
 		case server.LossAll:
 			loss = "everything: it restarts empty"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%d of %d\t%d\t%d\t%s\t%s\n", shardName(g.Shard), g.Node, g.VotersHere, g.Voters, g.LastTerm, g.LastIndex, written, loss)
+		fmt.Fprintf(t, "%s\t%s\t%d of %d\t%d\t%d\t%s\t%s\n",
+			shardName(g.Shard), g.Node, g.VotersHere, g.Voters, g.LastTerm, g.LastIndex, written, loss)
 	}
 	for _, g := range r.Groups {
 		for _, why := range g.Unusable {

@@ -14,8 +14,8 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-const replSyntax = `Commands are case-insensitive. Quotes work as in a shell, $'…' takes escapes such as \n and \x1b, and
-# starts a comment.`
+const replSyntax = `Commands are case-insensitive. Quotes work as in a shell, $'…' takes escapes such as \n and
+\x1b, and # starts a comment.`
 
 func (a *app) replCommand() *cobra.Command {
 	var c connection
@@ -24,12 +24,12 @@ func (a *app) replCommand() *cobra.Command {
 		Short: "Run commands interactively over one connection",
 		Long: `Reads one command per line, as it would follow "ostraka" on a command line. ` + replSyntax + `
 
-At a terminal, Tab completes commands, flags and keys, and Ctrl-R searches the history. Ctrl-C cancels the running command
-or clears the line, and Ctrl-D exits. History is kept in ~/.ostraka_history, or in the file that OSTRAKA_HISTORY names (empty:
-nowhere). A line that begins with a space is not saved.
+At a terminal, Tab completes commands, flags and keys, and Ctrl-R searches the history. Ctrl-C cancels the running
+command or clears the line, and Ctrl-D exits. History is kept in ~/.ostraka_history, or in the file that
+OSTRAKA_HISTORY names (empty: nowhere). A line that begins with a space is not saved.
 
-Reading from a file or pipe, it prints no prompt, and stops at the first command that fails, with that command's exit code.
-Commands that read stdin, such as "set KEY -", are refused there.`,
+Reading from a file or pipe, it prints no prompt, and stops at the first command that fails, with that command's exit
+code. Commands that read stdin, such as "set KEY -", are refused there.`,
 		Example: `  ostraka repl
   ostraka repl --endpoints 10.0.0.1:7400 <commands.txt`,
 		Args: cobra.NoArgs,

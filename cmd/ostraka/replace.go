@@ -16,12 +16,13 @@ func (a *app) replaceCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replace --node ID",
 		Short: "Rebuild a node's replicas from their peers",
-		Long: `Replaces a node's replicas with new ones on the same node, and deletes the old data. Each new replica starts
-empty as a non-voter, copies the data from its peers, and then becomes a voter.
+		Long: `Replaces a node's replicas with new ones on the same node, and deletes the old data. Each new replica
+starts empty as a non-voter, copies the data from its peers, and then becomes a voter.
 
-Damaged replicas and nodes that lost their data directory are replaced automatically. Use this command for replicas that
-run but cannot be trusted, for example after a disk was restored from a backup. It is refused, and nothing changes, if a
-replica is required for quorum: a majority of the shard's other voters must be up and have every acknowledged write.
+Damaged replicas and nodes that lost their data directory are replaced automatically. Use this command for replicas
+that run but cannot be trusted, for example after a disk was restored from a backup. It is refused, and nothing
+changes, if a replica is required for quorum: a majority of the shard's other voters must be up and have every
+acknowledged write.
 
 The node does not have to be running. Follow the progress with "ostraka cluster status".`,
 		Example: `  ostraka cluster replace --node n3
@@ -30,7 +31,8 @@ The node does not have to be running. Follow the progress with "ostraka cluster 
 	}
 	c.flags(cmd, "the response")
 	cmd.Flags().StringVar(&node, "node", "", "`id` of the node")
-	cmd.Flags().UintSliceVar(&shards, "shard", nil, "replace only this shard's replica; 0 is the meta group; repeatable")
+	cmd.Flags().UintSliceVar(&shards, "shard",
+		nil, "replace only this shard's replica; 0 is the meta group; repeatable")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if node == "" {

@@ -67,14 +67,15 @@ func (a *app) newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ostraka",
 		Short: "A sharded in-memory key-value database, replicated by Raft",
-		Long: `Ostraka is a sharded in-memory key-value database. Each shard is replicated by its own Raft group, and an
-acknowledged write is on the disks of a majority of its replicas.
+		Long: `Ostraka is a sharded in-memory key-value database. Each shard is replicated by its own Raft group, and
+an acknowledged write is on the disks of a majority of its replicas.
 
 Data goes to stdout, logs and progress to stderr. Exit codes: 0 success, 1 error, 2 usage error, 3 key not found,
 4 condition not met, 5 unavailable (safe to retry), 6 outcome of a write unknown.
 
-Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoints, and so on), then the TOML file that
---config names. A duration is written 500ms, 10m or 24h, or as a number of seconds. A size is written 4096, 8MiB or 2GB.`,
+Settings come from flags, then the environment (OSTRAKA_ENDPOINTS for --endpoints, and so on), then the TOML file
+that --config names. A duration is written 500ms, 10m or 24h, or as a number of seconds. A size is written 4096, 8MiB
+or 2GB.`,
 		Example: `  ostraka dev    # run a three-node cluster on this machine
   ostraka set greeting hello
   ostraka get greeting

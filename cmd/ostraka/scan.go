@@ -22,11 +22,12 @@ func (a *app) scanCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scan [PREFIX]",
 		Short: "Print keys with a prefix and their values, in order",
-		Long: `Prints the keys that begin with PREFIX, or all keys, in byte order: a line "key<TAB>value" each, or a JSON line
-with --json. Keys and values with unprintable characters are quoted. PREFIX has no wildcards; "ostraka keys" takes a pattern.
+		Long: `Prints the keys that begin with PREFIX, or all keys, in byte order: a line "key<TAB>value" each, or a
+JSON line with --json. Keys and values with unprintable characters are quoted. PREFIX has no wildcards; "ostraka
+keys" takes a pattern.
 
-A scan is not a snapshot, but a key that exists throughout is printed exactly once. With --consistent each shard is read from
-one snapshot; if that expires before the scan ends, the exit code is 5.`,
+A scan is not a snapshot, but a key that exists throughout is printed exactly once. With --consistent each shard is
+read from one snapshot; if that expires before the scan ends, the exit code is 5.`,
 		Example: `  ostraka scan user: --limit 10
   ostraka scan user: --limit 10 --after user:1041
   ostraka scan account: --consistent
@@ -68,8 +69,8 @@ func (a *app) keysCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "keys [PATTERN]",
 		Short: "List the keys that match a pattern",
-		Long: `Lists the keys that match PATTERN, or all keys, in byte order. As in Redis, * matches any text, ? any one
-character and [a-c] one of a set, and a backslash escapes the next character. Quote the pattern in a shell.
+		Long: `Lists the keys that match PATTERN, or all keys, in byte order. As in Redis, * matches any text, ? any
+one character and [a-c] one of a set, and a backslash escapes the next character. Quote the pattern in a shell.
 
 It scans all keys that begin with the text before the first wildcard, page by page, and does not block other clients.`,
 		Example: "  ostraka keys\n  ostraka keys 'user:*'\n  ostraka keys '*:session' --json",
@@ -97,7 +98,8 @@ It scans all keys that begin with the text before the first wildcard, page by pa
 			}
 			found, err := a.printScan(matches, asJSON, true)
 			if err == nil && !found && pattern.literal {
-				a.say("no key is exactly %s; for a prefix, try `ostraka keys %s`", printable(keys.Start), quoteWord(text+"*"))
+				a.say("no key is exactly %s; for a prefix, try `ostraka keys %s`",
+					printable(keys.Start), quoteWord(text+"*"))
 			}
 			return err
 		}, err
@@ -150,7 +152,8 @@ func scanOf(k *keyFlags, r *readFlags, args []string, after string) (client.KeyR
 func printScanned(out *bufio.Writer, asJSON, keysOnly bool, item client.Item) error {
 	switch {
 	case asJSON:
-		line := newStateLine(records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}, item.State)
+		line := newStateLine(records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL,
+			Lease: item.Lease}, item.State)
 		if keysOnly {
 			line.Value, line.ValueBase64 = nil, nil
 		}

@@ -13,8 +13,8 @@ member resumes from its data directory, which holds its identity and all of its 
 The first SIGTERM or SIGINT transfers leadership, drains running requests and exits with 0. A second one exits at once
 with 1. No acknowledged write is lost either way.
 
-On Linux the server restarts itself once, in the same process, with a Go runtime setting that saves thread wake-ups. Set
-GODEBUG=schedtrace=0 to turn that off.`
+On Linux the server restarts itself once, in the same process, with a Go runtime setting that saves thread wake-ups.
+Set GODEBUG=schedtrace=0 to turn that off.`
 
 func (a *app) serverCommand() *cobra.Command {
 	var cfg server.Config

@@ -121,8 +121,8 @@ func (a *app) msetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mset KEY VALUE [KEY VALUE]…",
 		Short: "Set several keys",
-		Long: `Sets several keys and prints OK. Unlike Redis's MSET it is not atomic: if some keys fail, the error names them
-and the others are written. Use batch for an atomic write. If a key is repeated, its last value wins.`,
+		Long: `Sets several keys and prints OK. Unlike Redis's MSET it is not atomic: if some keys fail, the error
+names them and the others are written. Use batch for an atomic write. If a key is repeated, its last value wins.`,
 		Example: "  ostraka mset a 1 b 2\n  ostraka mset a 1 b 2 --ttl 10m",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args)%2 != 0 {

@@ -14,11 +14,12 @@ func (a *app) upgradeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade",
 		Short: "Raise the format level after upgrading all nodes",
-		Long: `Raises the cluster's format level to the highest that all of its nodes support. Until then, nodes write logs,
-snapshots and messages in the old format, and features that need the new one are refused.
+		Long: `Raises the cluster's format level to the highest that all of its nodes support. Until then, nodes
+write logs, snapshots and messages in the old format, and features that need the new one are refused.
 
-Run it as the last step of an upgrade, once every node runs the new build. It cannot be undone: older builds cannot read
-the new format. If a node is unreachable or runs an older build than the others, the error names it and nothing changes.`,
+Run it as the last step of an upgrade, once every node runs the new build. It cannot be undone: older builds cannot
+read the new format. If a node is unreachable or runs an older build than the others, the error names it and nothing
+changes.`,
 		Example: "  ostraka cluster upgrade\n  ostraka cluster upgrade --json",
 		Args:    cobra.NoArgs,
 	}

@@ -31,8 +31,8 @@ func (a *app) slotsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "slots",
 		Short: "Show the size and traffic of shards and slots",
-		Long: `Shows every shard and the busiest slots. Reads and writes are per second, over the last five seconds. Reads are
-estimated by sampling one in 64.`,
+		Long: `Shows every shard and the busiest slots. Reads and writes are per second, over the last five seconds.
+Reads are estimated by sampling one in 64.`,
 		Example: `  ostraka cluster slots
   ostraka cluster slots --top 20 --by bytes
   ostraka cluster slots --json | jq '.slots | max_by(.writes_per_second)'`,
@@ -114,7 +114,8 @@ func (a *app) printSlots(u *client.Usage, order func(a, b client.SlotUsage) int,
 }
 
 func figuresOf(s client.SlotUsage) string {
-	return fmt.Sprintf("%d\t%s\t%d\t%.0f\t%.0f", s.Keys, readableBytes(uint64(max(s.Bytes, 0))), s.Expiring, s.ReadsPerSecond, s.WritesPerSecond)
+	return fmt.Sprintf("%d\t%s\t%d\t%.0f\t%.0f", s.Keys, readableBytes(uint64(max(s.Bytes, 0))), s.Expiring,
+		s.ReadsPerSecond, s.WritesPerSecond)
 }
 
 func (a *app) hotkeysCommand() *cobra.Command {
@@ -124,12 +125,12 @@ func (a *app) hotkeysCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hotkeys",
 		Short: "Show the most used and the largest keys",
-		Long: `Shows the hottest keys of the last five seconds, estimated by sampling one request in 64. Any key of up to
-1 KiB that gets more than 1% of its shard's requests is found. The ± column bounds how far reads plus writes are
-overestimated.
+		Long: `Shows the hottest keys of the last five seconds, estimated by sampling one request in 64. Any key of
+up to 1 KiB that gets more than 1% of its shard's requests is found. The ± column bounds how far reads plus writes
+are overestimated.
 
-Also shows the largest keys, at most 16 per shard. Nodes learn of them from writes and from the background comparison of
-replicas, which covers all keys about every ten minutes, or less often with millions of keys.`,
+Also shows the largest keys, at most 16 per shard. Nodes learn of them from writes and from the background comparison
+of replicas, which covers all keys about every ten minutes, or less often with millions of keys.`,
 		Example: "  ostraka hotkeys\n  ostraka hotkeys --top 3 --json",
 		Args:    cobra.NoArgs,
 	}
@@ -140,7 +141,9 @@ replicas, which covers all keys about every ten minutes, or less often with mill
 		if err := inRange("top", top, 1, 128); err != nil {
 			return err
 		}
-		return a.withUsage(cmd.Context(), c, false, top, func(u *client.Usage) error { return a.printHotKeys(u, asJSON) })
+		return a.withUsage(cmd.Context(), c, false, top, func(u *client.Usage) error {
+			return a.printHotKeys(u, asJSON)
+		})
 	}
 	return cmd
 }
@@ -191,7 +194,8 @@ func (a *app) printHotKeys(u *client.Usage, asJSON bool) error {
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "HOTTEST\tSHARD\tSLOT\tREADS/S\tWRITES/S\t±")
 	for _, h := range u.Hottest {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%.0f\t%.0f\t%.0f\n", brief(h.Key), h.Shard, h.Slot, h.ReadsPerSecond, h.WritesPerSecond, h.ErrorPerSecond)
+		fmt.Fprintf(t, "%s\t%d\t%d\t%.0f\t%.0f\t%.0f\n",
+			brief(h.Key), h.Shard, h.Slot, h.ReadsPerSecond, h.WritesPerSecond, h.ErrorPerSecond)
 	}
 	fmt.Fprintln(t, "\nLARGEST\tSHARD\tSLOT\tBYTES")
 	for _, l := range u.Largest {

@@ -27,12 +27,12 @@ func (a *app) verifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Check that the replicas of each shard hold the same data",
-		Long: `Compares checksums of the replicas' memory at the same log index, a few slots at a time. This finds diverged
-replicas and flipped bits. Nodes do the same slowly in the background; this command does it now, using up to half a core on
-each node. Clients can keep working.
+		Long: `Compares checksums of the replicas' memory at the same log index, a few slots at a time. This finds
+diverged replicas and flipped bits. Nodes do the same slowly in the background; this command does it now, using up to
+half a core on each node. Clients can keep working.
 
-A replica that differs from the majority twice in a row is stopped and replaced, unless it is required for quorum. Without
-a majority that agrees, the difference is only reported.
+A replica that differs from the majority twice in a row is stopped and replaced, unless it is required for quorum.
+Without a majority that agrees, the difference is only reported.
 
 Exits with 0 if all replicas are equal, 1 if some differ, and 5 if none differ but some could not be compared.`,
 		Example: `  ostraka cluster verify
@@ -98,7 +98,8 @@ func verdict(all []client.Verified) (err error) {
 		case len(v.Differences) > 0:
 			return fmt.Errorf("%w: shard %d, %s", errDiffers, v.Shard, v.Differences[0].Text)
 		case len(v.Silent) > 0 && err == nil:
-			err = fmt.Errorf("%w: shard %d, replica %d on %s: %s", errNotCompared, v.Shard, v.Silent[0].Replica, v.Silent[0].Node, v.Silent[0].Reason)
+			err = fmt.Errorf("%w: shard %d, replica %d on %s: %s",
+				errNotCompared, v.Shard, v.Silent[0].Replica, v.Silent[0].Node, v.Silent[0].Reason)
 		}
 	}
 	return err
@@ -128,7 +129,8 @@ func (a *app) printVerified(all []client.Verified, asJSON bool) error {
 		for _, s := range v.Silent {
 			result = append(result, fmt.Sprintf("replica %d on %s: %s", s.Replica, s.Node, s.Reason))
 		}
-		fmt.Fprintf(t, "%d\t%d\t%d\t%s\t%d\t%s\n", v.Shard, v.Slots, v.Keys, readableBytes(uint64(v.Bytes)), len(v.Compared), strings.Join(result, "; "))
+		fmt.Fprintf(t, "%d\t%d\t%d\t%s\t%d\t%s\n", v.Shard, v.Slots, v.Keys, readableBytes(uint64(v.Bytes)),
+			len(v.Compared), strings.Join(result, "; "))
 	}
 	return t.Flush()
 }

@@ -24,7 +24,8 @@ type build struct {
 
 // thisBuild reads what the Go tool stamped into the binary; a plain `go build` in a checkout stamps it all.
 func thisBuild() build {
-	b := build{Version: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, FormatLevel: server.FormatLevel}
+	b := build{Version: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		FormatLevel: server.FormatLevel}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b
@@ -61,7 +62,8 @@ func (a *app) versionCommand() *cobra.Command {
 		if b.Modified {
 			commit += " (modified)"
 		}
-		return a.print(fmt.Sprintf("ostraka %s\ncommit %s\n%s %s\nformat level %d", b.Version, commit, b.Go, b.Platform, b.FormatLevel))
+		return a.print(fmt.Sprintf("ostraka %s\ncommit %s\n%s %s\nformat level %d",
+			b.Version, commit, b.Go, b.Platform, b.FormatLevel))
 	}
 	return cmd
 }

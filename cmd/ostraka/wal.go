@@ -23,8 +23,8 @@ func (a *app) walCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "wal",
 		Short: "Inspect a node's write-ahead log offline",
-		Long: `Reads the write-ahead log in a data directory, or in a copy of its wal/ folder, and changes nothing. It also
-works while the node runs, but may then report a write in progress as torn.`,
+		Long: `Reads the write-ahead log in a data directory, or in a copy of its wal/ folder, and changes nothing.
+It also works while the node runs, but may then report a write in progress as torn.`,
 		Example: `  ostraka wal verify /var/lib/ostraka
   ostraka wal dump /var/lib/ostraka --shard 2`,
 		Args: noSuchCommand,
@@ -86,7 +86,8 @@ func (a *app) printReport(r *wal.Report) error {
 	if r.Closed {
 		state = "closed"
 	}
-	fmt.Fprintf(t, "%d segments, %s, %d frames; %s still needed; %s\n", r.Segments, readableBytes(uint64(r.Bytes)), r.Frames,
+	fmt.Fprintf(t, "%d segments, %s, %d frames; %s still needed; %s\n",
+		r.Segments, readableBytes(uint64(r.Bytes)), r.Frames,
 		readableBytes(uint64(r.Live)), state)
 	if len(r.Replicas) > 0 {
 		fmt.Fprintln(t, "\nSHARD\tREPLICA\tFIRST\tLAST\tFRAMES\tSEGMENTS\tLIVE\tDEAD\tSTATE")
@@ -96,7 +97,8 @@ func (a *app) printReport(r *wal.Report) error {
 		if one.Damage != "" {
 			state = one.Damage
 		}
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", shardName(uint32(one.ID.Shard)), one.ID.Replica, one.First, one.Last, one.Frames,
+		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n",
+			shardName(uint32(one.ID.Shard)), one.ID.Replica, one.First, one.Last, one.Frames,
 			one.Segments, readableBytes(uint64(one.Live)), readableBytes(uint64(max(one.Dead, 0))), state)
 	}
 	for _, p := range r.Problems {
@@ -171,11 +173,14 @@ type (
 )
 
 func reportJSON(r *wal.Report) walReport {
-	out := walReport{Segments: r.Segments, Spares: r.Spares, Closed: r.Closed, Bytes: r.Bytes, LiveBytes: r.Live, Frames: r.Frames, Rotten: r.Rotten(),
+	out := walReport{Segments: r.Segments, Spares: r.Spares, Closed: r.Closed, Bytes: r.Bytes, LiveBytes: r.Live,
+		Frames: r.Frames, Rotten: r.Rotten(),
 		Replicas: []walReplica{}, Problems: []walProblem{}}
 	for _, one := range r.Replicas {
-		out.Replicas = append(out.Replicas, walReplica{Shard: uint32(one.ID.Shard), Replica: uint64(one.ID.Replica), First: one.First,
-			Last: one.Last, Frames: one.Frames, LiveBytes: one.Live, DeadBytes: one.Dead, Segments: one.Segments, Damage: one.Damage})
+		out.Replicas = append(out.Replicas, walReplica{Shard: uint32(one.ID.Shard), Replica: uint64(one.ID.Replica),
+			First: one.First,
+			Last:  one.Last, Frames: one.Frames, LiveBytes: one.Live, DeadBytes: one.Dead, Segments: one.Segments,
+			Damage: one.Damage})
 	}
 	for _, p := range r.Problems {
 		out.Problems = append(out.Problems, walProblem(p))
@@ -189,8 +194,8 @@ func (a *app) walDumpCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dump DIR",
 		Short: "Print a log's frames in order",
-		Long: `Prints one line per frame: segment number and offset, kind, replica, index and term. In a frame of kind mark,
-term and index are the segment and offset up to which the log was known to be durable.`,
+		Long: `Prints one line per frame: segment number and offset, kind, replica, index and term. In a frame of
+kind mark, term and index are the segment and offset up to which the log was known to be durable.`,
 		Example: `  ostraka wal dump /var/lib/ostraka --shard 2 --from 1000 --to 1010
   ostraka wal dump /var/lib/ostraka --kind record
   ostraka wal dump /var/lib/ostraka --json --data | jq .`,
@@ -271,8 +276,9 @@ func (a *app) printFrame(f *wal.Frame, withData bool) error {
 }
 
 func frameJSON(f *wal.Frame, withData bool) walFrame {
-	out := walFrame{Segment: f.Segment, Offset: f.Offset, Bytes: f.Bytes, Kind: f.Kind, Shard: uint32(f.ID.Shard), Replica: uint64(f.ID.Replica),
-		Count: f.Count, Index: f.Index, Term: f.Term, Type: f.Type, Name: f.Name, DataBytes: len(f.Data)}
+	out := walFrame{Segment: f.Segment, Offset: f.Offset, Bytes: f.Bytes, Kind: f.Kind, Shard: uint32(f.ID.Shard),
+		Replica: uint64(f.ID.Replica),
+		Count:   f.Count, Index: f.Index, Term: f.Term, Type: f.Type, Name: f.Name, DataBytes: len(f.Data)}
 	switch {
 	case !withData:
 	case utf8.Valid(f.Data):

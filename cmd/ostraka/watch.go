@@ -39,12 +39,14 @@ func (a *app) watchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watch [PREFIX]",
 		Short: "Print changes to keys as they happen",
-		Long: `Prints every change to the keys that begin with PREFIX, or to all keys, exactly once and in order for each key.
-A line is "set<TAB>key<TAB>value", "delete<TAB>key" or "expire<TAB>key", or JSON with --json. Keys and values with
-unprintable characters are quoted. The watch survives node failures. Ctrl-C or SIGTERM ends it with exit code 0.
+		Long: `Prints every change to the keys that begin with PREFIX, or to all keys, exactly once and in order for
+each key. A line is "set<TAB>key<TAB>value", "delete<TAB>key" or "expire<TAB>key", or JSON with --json. Keys and
+values with unprintable characters are quoted. The watch survives node failures. Ctrl-C or SIGTERM ends it with exit
+code 0.
 
-A resume token is printed on stderr at the start and end, and in every JSON line: --from TOKEN continues after it. Nodes keep
-only recent changes. If the token is too old, the exit code is 1 and stderr has the oldest token that still works.`,
+A resume token is printed on stderr at the start and end, and in every JSON line: --from TOKEN continues after it.
+Nodes keep only recent changes. If the token is too old, the exit code is 1 and stderr has the oldest token that
+still works.`,
 		Example: `  ostraka watch user:
   ostraka watch --key config --previous --json
   ostraka watch user: --from AWVx…`,
@@ -105,7 +107,7 @@ func watchedKeys(k *keyFlags, args []string, exact bool) (client.KeyRange, error
 	return client.Key(key), nil
 }
 
-// watch prints changes until limit of them are, or the context ends, which is how people end it. However it ends, it says where to go on.
+// watch prints changes until the limit or a signal. However it ends, it prints the token to resume from.
 func (a *app) watch(ctx context.Context, w changes, p changePrinter, limit int) error {
 	a.say("watching from %s", w.Token())
 	behind, err := p.follow(ctx, w, limit)
@@ -163,7 +165,8 @@ func (p changePrinter) print(c client.Change, token client.Token) error {
 	if !p.asJSON {
 		return p.printText(c)
 	}
-	line := changeLine{Change: c.Kind.String(), Version: c.Version, TimeMillis: c.Time.UnixMilli(), TTLMillis: c.TTL.Milliseconds(), Token: token}
+	line := changeLine{Change: c.Kind.String(), Version: c.Version, TimeMillis: c.Time.UnixMilli(),
+		TTLMillis: c.TTL.Milliseconds(), Token: token}
 	line.Key, line.KeyBase64 = records.PlainOrCoded(c.Key)
 	if c.Kind == client.ChangeSet {
 		line.Value, line.ValueBase64 = records.PlainOrCoded(c.Value)

@@ -52,7 +52,8 @@ func Plan(dir string, nodes, basePort int) ([]Node, error) {
 	for i := range plan {
 		id := fmt.Sprintf("n%d", i+1)
 		first := basePort + portsPerNode*i
-		plan[i] = Node{ID: id, DataDir: filepath.Join(dir, id), Address: loopback(first), HTTP: loopback(first + portHTTP)}
+		plan[i] = Node{ID: id, DataDir: filepath.Join(dir, id), Address: loopback(first),
+			HTTP: loopback(first + portHTTP)}
 	}
 	return plan, nil
 }
@@ -165,7 +166,8 @@ func (c *Children) Start(nodes []Node) error {
 
 // Command is the command line of a node.
 func (c *Children) Command(n Node) []string {
-	line := []string{c.Executable, "server", "--id", n.ID, "--data-dir", n.DataDir, "--listen", n.Address, "--http-listen", n.HTTP}
+	line := []string{c.Executable, "server", "--id", n.ID, "--data-dir", n.DataDir, "--listen",
+		n.Address, "--http-listen", n.HTTP}
 	if others := c.others(n); others != "" {
 		line = append(line, "--peers", others)
 	}
@@ -191,7 +193,8 @@ func (c *Children) start(n Node) error {
 	}
 	c.mu.Lock()
 	c.running[n.ID] = cmd
-	c.started = append(c.started, NodeLine{ID: n.ID, Address: n.Address, HTTP: n.HTTP, DataDir: n.DataDir, PID: cmd.Process.Pid})
+	c.started = append(c.started, NodeLine{ID: n.ID, Address: n.Address, HTTP: n.HTTP, DataDir: n.DataDir,
+		PID: cmd.Process.Pid})
 	c.mu.Unlock()
 	c.waiting.Go(func() {
 		cmd.Wait() // how it ended is in ProcessState

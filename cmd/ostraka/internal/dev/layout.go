@@ -75,9 +75,11 @@ func resumed(dir string, data []byte, wanted Layout) (Layout, error) {
 		have.Nodes, have.Shards = cmp.Or(wanted.Nodes, have.Nodes), cmp.Or(wanted.Shards, have.Shards)
 		return have, have.Save(dir)
 	case wanted.Nodes != 0 && wanted.Nodes != have.Nodes:
-		return Layout{}, fmt.Errorf("%w: %s holds a cluster of %d nodes, not %d", ErrLayout, dir, have.Nodes, wanted.Nodes)
+		return Layout{}, fmt.Errorf("%w: %s holds a cluster of %d nodes, not %d",
+			ErrLayout, dir, have.Nodes, wanted.Nodes)
 	case wanted.Shards != 0 && wanted.Shards != have.Shards:
-		return Layout{}, fmt.Errorf("%w: the cluster in %s was created with --shards %d, not %d", ErrLayout, dir, have.Shards, wanted.Shards)
+		return Layout{}, fmt.Errorf("%w: the cluster in %s was created with --shards %d, not %d",
+			ErrLayout, dir, have.Shards, wanted.Shards)
 	}
 	return have, nil
 }
