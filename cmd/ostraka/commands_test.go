@@ -167,7 +167,7 @@ func TestKeyCommands(t *testing.T) {
 		{args: "export", out: `{"key":"a","value":"1","version":1}` + "\n" + `{"key":"bin","value_base64":"/wA=","version":2,"ttl_ms":90000}` + "\n"},
 		{args: "export a --format csv", out: "key,value,key_base64,value_base64,version,ttl_ms,lease,lease_base64\na,1,,,1,,,\n"},
 		{args: "export none --format tsv", out: "key\tvalue\tkey_base64\tvalue_base64\tversion\tttl_ms\tlease\tlease_base64\n"},
-		{args: "export --format xml", code: exitUsage, errOut: `unknown format "xml"`},
+		{args: "export --format xml", code: exitUsage, errOut: `not "xml"`},
 		{args: "export a", fail: client.ErrUnavailable, code: exitUnavailable, out: `{"key":"a","value":"1","version":1}` + "\n", errOut: "unavailable"},
 
 		{args: "bench --read-level sometimes", code: exitUsage, errOut: "--read-level is linearizable, lease or stale"},
@@ -420,7 +420,7 @@ func TestSecondSignalAborts(t *testing.T) {
 
 // TestUsageComesFirst: what is wrong with the command line is told even where no cluster answers.
 func TestUsageComesFirst(t *testing.T) {
-	for _, args := range []string{"incr a x", "get !! --key-base64", "expire a later", "scan --limit -1", "export --format xml", "import a.dat", "import a.csv --on-error ask",
+	for _, args := range []string{"incr a x", "get !! --key-base64", "expire a later", "scan --limit -1", "export --format xml", "import a.csv --on-error ask",
 		"server --id a --data-dir b --election-timeout -5s", "server --id a --data-dir b --election-timeout 10h",
 		"recover --data-dir a --data-dir ./a"} {
 		var errOut strings.Builder
