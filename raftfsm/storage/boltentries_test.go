@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 func sameEntry(a, b *raft.Log) bool {
@@ -60,7 +62,7 @@ func flips(t *testing.T, path string, good []byte, every int, check func(at int)
 	t.Helper()
 	used, err := boltUsed(path)
 	must(t, err)
-	seed := rand.Uint64()
+	seed := testseed.New(t).Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	flipped, found, began := 0, 0, time.Now()
 	for at := rng.IntN(every); at < int(used); at += 1 + rng.IntN(2*every-1) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -180,7 +181,7 @@ func TestLogIsSharedByRaftsGoroutines(t *testing.T) {
 	}
 	for name, group := range map[string]shard.ID{"shard": testGroup, "meta": shard.MetaGroup} {
 		t.Run(name, func(t *testing.T) {
-			seed := rand.Uint64()
+			seed := testseed.New(t).Uint64()
 			t.Logf("seed %d", seed)
 			g := newRig(t, Config{Dir: t.TempDir(), NoSync: true, TailCacheBytes: 6 * entryOverheadBytes, SegmentBytes: 32 << 10})
 			b := &busyLog{t: t, want: raft.NewInmemStore(), term: 1, ever: map[uint64]map[uint64]bool{}}

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -127,7 +128,7 @@ func TestDeleteRangeLeavesNothing(t *testing.T) {
 // of a few entries, reads come from both.
 func TestLogModel(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, g *rig) {
-		seed := rand.Uint64()
+		seed := testseed.New(t).Uint64()
 		t.Logf("seed %d", seed)
 		rng := rand.New(rand.NewPCG(seed, 0))
 		g.cfg.TailCacheBytes = 6 * entryOverheadBytes

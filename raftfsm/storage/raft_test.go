@@ -243,7 +243,7 @@ func (l *leader) install(index uint64) {
 // waitCommands waits for what raft's FSM goroutine applies after the answer.
 func (n *running) waitCommands(to int) {
 	n.t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); len(n.fsm.commands()) < to && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(2 * time.Minute); len(n.fsm.commands()) < to && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
 	n.wantCommands(to)

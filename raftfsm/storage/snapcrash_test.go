@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 // follower plays raft on one replica, and knows what its group has agreed on.
@@ -420,17 +420,17 @@ func TestSnapshotCrashPoints(t *testing.T) {
 	for _, point := range wantSnapshotPoints {
 		all[point] = 1
 	}
-	runs, began := 0, time.Now()
+	runs, random := 0, testseed.New(t)
 	for hits[rarest(all)] < times {
-		seed := rand.Uint64()
+		seed := random.Uint64()
 		passed := cutSnapshots(t, g, seed, "", 0).counts
 		for range 5 {
 			target := rarest(passed)
-			if cutSnapshots(t, g, seed, target, 1+int(rand.Uint64N(uint64(passed[target])))).struck {
+			if cutSnapshots(t, g, seed, target, 1+int(random.Uint64N(uint64(passed[target])))).struck {
 				hits[target]++
 			}
 		}
-		if runs += 6; time.Since(began) > 2*time.Minute {
+		if runs += 6; runs > 200*times*len(wantSnapshotPoints) {
 			t.Fatalf("never at %q; struck so far: %v", rarest(all), hits)
 		}
 	}

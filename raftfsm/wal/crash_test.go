@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 // crashPoints names the calls that change something on the disk, by what the log is about, the call and the kind of file,
@@ -201,9 +202,9 @@ func TestCrashPoints(t *testing.T) {
 	rarest := func() string {
 		return slices.MinFunc(slices.Sorted(maps.Keys(hits)), func(a, b string) int { return hits[a] - hits[b] })
 	}
-	runs := 0
+	runs, random := 0, testseed.New(t)
 	for hits[rarest()] < times {
-		seed := rand.Uint64()
+		seed := random.Uint64()
 		base := newMem(t)
 		l := open(t, testConfig(t, base))
 		w := newWorkload(seed, l, model{})
@@ -228,7 +229,7 @@ func TestCrashPoints(t *testing.T) {
 				break // another workload may
 			}
 			runs++
-			got, copies := crashed(t, seed, base, w.now, at, 1+int(rand.Uint64N(uint64(passed.counts[at]))))
+			got, copies := crashed(t, seed, base, w.now, at, 1+int(random.Uint64N(uint64(passed.counts[at]))))
 			if got.struck {
 				tries[target] = 0
 				hits[at]++

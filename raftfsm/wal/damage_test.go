@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 // smallLog is a log of a few segments; clean: it was closed.
@@ -130,7 +131,7 @@ func TestFlippedBits(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprint("clean ", clean), func(t *testing.T) {
 			left, states := smallLog(t, clean)
-			seed := rand.Uint64()
+			seed := testseed.New(t).Uint64()
 			t.Logf("seed %d", seed)
 			rng := rand.New(rand.NewPCG(seed, 0))
 			stride := 1

@@ -16,6 +16,7 @@ import (
 	"unsafe"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -140,7 +141,7 @@ func TestFailingDisk(t *testing.T) {
 	if testing.Short() || raceDetector {
 		times = 1
 	}
-	seed := rand.Uint64()
+	seed := testseed.New(t).Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	passed := faulted(t, seed, "", 0, nil)
@@ -491,6 +492,7 @@ func TestLookoutCountsLooks(t *testing.T) {
 
 // Close ends appends that wait for room, and everything that is read or asked after it.
 func TestCloseRacesAppends(t *testing.T) {
+	random := testseed.New(t)
 	for range 50 {
 		m := newMem(t)
 		cfg := testConfig(t, m)
@@ -510,7 +512,8 @@ func TestCloseRacesAppends(t *testing.T) {
 				index++
 			}
 		}()
-		waitFor(t, "some entries", func() bool { _, last := l.Replica(victim).Bounds(); return last > uint64(rand.IntN(60)) })
+		some := random.Uint64N(60)
+		waitFor(t, "some entries", func() bool { _, last := l.Replica(victim).Bounds(); return last > some })
 		must(t, l.Close())
 		must(t, l.Close())
 		last := <-appended

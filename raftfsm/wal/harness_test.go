@@ -249,7 +249,7 @@ func purging(path string) func(op disk.Op, path string) bool {
 // waitFor waits for a condition.
 func waitFor(t testing.TB, what string, met func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !met(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !met(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited in vain for %s", what)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 func intervalConfig(t testing.TB, fsys disk.FS, boot string) Config {
@@ -23,7 +24,7 @@ func intervalConfig(t testing.TB, fsys disk.FS, boot string) Config {
 func TestIntervalSurvivesAKill(t *testing.T) {
 	m := newMem(t)
 	l := open(t, intervalConfig(t, m, "one"))
-	w := newWorkload(rand.Uint64(), l, model{})
+	w := newWorkload(testseed.New(t).Uint64(), l, model{})
 	for range 100 {
 		w.keepStates()
 		for range 5 {
@@ -147,7 +148,7 @@ func TestIntervalUncleanBoot(t *testing.T) {
 
 // The power goes at each step. Either all that had been said to be there is there, or the replicas know that it may not be.
 func TestIntervalCrashPoints(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testseed.New(t).Uint64()
 	t.Logf("seed %d", seed)
 	lost, kept := 0, 0
 	for steps, done := 0, false; !done; steps++ {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -15,7 +16,7 @@ import (
 // opened again in between. Segments are so small that they are purged, recycled and cleaned all the time, and so little may
 // be pending that everybody waits.
 func TestModel(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testseed.New(t).Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	lives := 12

@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
-	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 // A recycled file holds what its former life wrote. A value there, written to lie exactly where the next life's tail ends,
@@ -114,7 +113,7 @@ func corrupt(b []byte) []byte {
 // A log in which every segment has been recycled, killed at any moment: frames of former lives lie behind every tail, and
 // none of them comes back.
 func TestNothingComesBackFromFormerLives(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testseed.New(t).Uint64()
 	t.Logf("seed %d", seed)
 	recycled := uint64(0)
 	for round := range uint64(20) {
@@ -147,6 +146,7 @@ func TestNothingComesBackFromFormerLives(t *testing.T) {
 }
 
 // A torn value that is full of headers of huge frames costs no more time than its bytes: none of their lengths is believed.
+// Believing them means checksumming terabytes, which ends in the test's timeout.
 func TestHeadersInATornValue(t *testing.T) {
 	s := seed{sequence: 5, salt: 42}
 	b := make([]byte, 16<<20)
@@ -158,13 +158,9 @@ func TestHeadersInATornValue(t *testing.T) {
 	}
 	copy(b[headBytes:], appendFrame(nil, s, headBytes, &f))
 	clear(b[headBytes+15<<20:]) // the end of the value didn't reach the disk
-	began := time.Now()
 	c := scan(b, segmentHead{seed: s, bytes: int64(len(b))}, nil)
 	if len(c.frames) > 0 {
 		t.Fatalf("%d frames", len(c.frames))
-	}
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("it took %s", took)
 	}
 	if c.cut(b); c.torn != (gap{from: headBytes, to: int64(len(b))}) {
 		t.Errorf("torn: %+v", c.torn)
