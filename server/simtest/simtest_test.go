@@ -119,7 +119,7 @@ var raceDetector bool
 // TestSmoke has always the same scripts.
 func TestSmoke(t *testing.T) {
 	if raceDetector {
-		t.Skip("the race detector crashes by itself in long bubbles: see race in the Makefile")
+		t.Skip("whole clusters in virtual time are left out of make race, to keep it short")
 	}
 	for n := range uint64(2) {
 		r := Run(t, Options{Seed: n + 1, Length: time.Minute})

@@ -17,7 +17,7 @@ import (
 // A leader is cut off from the other nodes, but not from a client that only watches, and so has no other calls to learn of the next leader by.
 func TestWatchLeavesALeaderThatIsCutOff(t *testing.T) {
 	if raceDetector {
-		t.Skip("the race detector crashes by itself in long bubbles: see race in the Makefile")
+		t.Skip("whole clusters in virtual time are left out of make race, to keep it short")
 	}
 	runtime.GC() // twice, as in Run
 	runtime.GC()
