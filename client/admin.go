@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -59,6 +60,8 @@ type BootstrapResult struct {
 	Replicas  int    `json:"replicas"`
 	// Already: an earlier call with the same plan had made it.
 	Already bool `json:"already"`
+	// Warning has a line for each node whose own address is not the one in the spec, and says which the cluster uses.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Bootstrap makes one cluster of blank nodes. It is safe to repeat with the same plan, and does so itself
@@ -90,6 +93,7 @@ func (a *Admin) Bootstrap(ctx context.Context, spec BootstrapSpec) (BootstrapRes
 		Shards:    int(resp.GetShards()),
 		Replicas:  int(resp.GetReplicas()),
 		Already:   resp.GetAlready(),
+		Warning:   strings.Join(resp.GetWarnings(), "\n"),
 	}, nil
 }
 
