@@ -57,18 +57,15 @@ FROM ?= HEAD~1
 test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade$$' -v -count 1
 
-# Packages that use testing/synctest get one processor. In Go 1.26 the timers of a bubble share one race context, and
-# the detector crashes when two threads fire them at once (see golang.org/issue/78156). It finds races by
-# happens-before, so it needs no parallelism.
-SYNCTEST = $(shell go list -f '{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}' ./... | \
-	grep testing/synctest | cut -d ' ' -f 1)
 RACE := $(GOTEST) -race -short -timeout 25m
 
 race: ## run the short tests with the race detector, also in the processes they start
-	$(RACE) $(filter-out %/e2e $(SYNCTEST),$(shell go list ./...))
-	$(RACE) -cpu 1 $(filter-out %/raftfsm,$(SYNCTEST))
+	$(RACE) $$(go list ./... | grep -vE '/(raftfsm|e2e)$$')
 	$(MAKE) --no-print-directory -j 2 race-raftfsm race-e2e # one computes, the other mostly waits
 
+# One processor: in Go 1.26 the timers of a synctest bubble share one race context, and the detector crashes when two
+# threads fire them at once (compare golang.org/issue/78156), as they do in clusters that run in virtual time. The
+# detector finds races by happens-before, so it needs no parallelism.
 race-raftfsm:
 	$(RACE) -cpu 1 ./raftfsm
 

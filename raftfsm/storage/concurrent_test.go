@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -205,6 +206,7 @@ func TestLogIsSharedByRaftsGoroutines(t *testing.T) {
 							case <-done:
 								return
 							default:
+								runtime.Gosched() // or the writer waits for a preemption at each step
 							}
 							if err := turn(rng); err != nil {
 								t.Errorf("round %d: %v", round, err)

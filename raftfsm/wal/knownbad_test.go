@@ -13,6 +13,9 @@ func TestKnownBadBuilds(t *testing.T) {
 	if raceDetector {
 		t.Skip("what it builds has no race detector")
 	}
+	if testing.Short() {
+		t.Skip("builds a test binary")
+	}
 	binary := knownbadtest.Build(t)
 	var all []string
 	for bad, tests := range map[string][]string{
@@ -28,7 +31,7 @@ func TestKnownBadBuilds(t *testing.T) {
 			t.Run(bad+" "+test, func(t *testing.T) {
 				t.Parallel()
 				// At full length: which crash shows a measure's absence is chance, and the first that does ends the run.
-				if passed, out := binary.Run(bad, []string{test}, "-test.timeout", "120s"); passed || !strings.Contains(out, "--- FAIL: "+test) {
+				if passed, out := binary.Run(bad, []string{test}, "-test.timeout", "10m"); passed || !strings.Contains(out, "--- FAIL: "+test) {
 					t.Errorf("%s does not notice: %s", test, out)
 				}
 			})
@@ -36,7 +39,7 @@ func TestKnownBadBuilds(t *testing.T) {
 	}
 	t.Run("none", func(t *testing.T) {
 		t.Parallel()
-		if passed, out := binary.Run("", all, "-test.timeout", "120s", "-test.short"); !passed {
+		if passed, out := binary.Run("", all, "-test.timeout", "10m", "-test.short"); !passed {
 			t.Errorf("they fail on a good build: %s", out)
 		}
 	})

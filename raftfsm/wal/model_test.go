@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -170,6 +171,7 @@ func readAll(t *testing.T, l *Log, replicas []*modelled, rng *rand.Rand, done ch
 			}
 			return
 		default:
+			runtime.Gosched() // with few processors the writers would wait for a preemption at each step
 		}
 		r := replicas[rng.IntN(len(replicas))]
 		first, last := l.Replica(r.id).Bounds()

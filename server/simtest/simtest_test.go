@@ -119,7 +119,7 @@ var raceDetector bool
 // TestSmoke has always the same scripts.
 func TestSmoke(t *testing.T) {
 	if raceDetector {
-		t.Skip("whole clusters in virtual time are left out of make race, to keep it short")
+		t.Skip("the race detector can crash on clusters in virtual time: see race-raftfsm in the Makefile")
 	}
 	for n := range uint64(2) {
 		r := Run(t, Options{Seed: n + 1, Length: time.Minute})

@@ -17,7 +17,7 @@ import (
 // A leader is cut off from the other nodes, but not from a client that only watches, and so has no other calls to learn of the next leader by.
 func TestWatchLeavesALeaderThatIsCutOff(t *testing.T) {
 	if raceDetector {
-		t.Skip("whole clusters in virtual time are left out of make race, to keep it short")
+		t.Skip("the race detector can crash on clusters in virtual time: see race-raftfsm in the Makefile")
 	}
 	runtime.GC() // twice, as in Run
 	runtime.GC()
