@@ -177,11 +177,14 @@ func isQuoted(cell []byte) bool {
 	return bytes.Count(inner, []byte(`"`)) == 2*bytes.Count(inner, []byte(`""`))
 }
 
-// checkQuotes looks for a spreadsheet's quoting in a TSV file of unknown dialect. Doubled quotes inside quotes are all
-// but proof of it. Other quotes may well be part of the data, as around a JSON string.
+// checkQuotes looks for a spreadsheet's quoting in a TSV file of unknown dialect. Quotes around doubled quotes, a tab or
+// a line break are all but proof of it. Other quotes may well be part of the data, as around a JSON string.
 func (t *table) checkQuotes(cells [][]byte) error {
 	const hint = `add --tsv-dialect quoted (the same as --format csv --delimiter '\t') if a spreadsheet saved the file, ` +
 		"or --tsv-dialect raw to keep the quotes"
+	if i := slices.IndexFunc(cells, opensQuote); i >= 0 && t.quoteIsClosedLater(len(cells)) {
+		return fileErrorf(hint, "the cell %s is quoted and goes on after a tab or line break", Excerpt(cells[i]))
+	}
 	for _, i := range []int{t.columns.key.plain, t.columns.value.plain} {
 		if i < 0 || i >= len(cells) || !bytes.HasPrefix(cells[i], []byte(`"`)) {
 			continue
@@ -194,9 +197,31 @@ func (t *table) checkQuotes(cells [][]byte) error {
 	return nil
 }
 
+func opensQuote(cell []byte) bool {
+	return bytes.HasPrefix(cell, []byte(`"`)) && bytes.Count(cell, []byte(`"`))%2 == 1
+}
+
+// quoteIsClosedLater reports whether the current row, with the lines after it, is also a valid row in the Quoted
+// dialect, and a different one.
+func (t *table) quoteIsClosedLater(cells int) bool {
+	lines, rest := 0, peeker{in: t.in}
+	trial := splitter{delimiter: '\t', quotes: true, max: t.splitter.max}
+	row, err := trial.split(func() ([]byte, error) {
+		if lines++; lines == 1 {
+			return t.splitter.raw, nil
+		}
+		return rest.line()
+	})
+	return err == nil && (lines > 1 || len(row) < cells) && (t.width == 0 || len(row) <= t.width)
+}
+
 // checkRecord warns of a record that suggests that the file is laid out otherwise than it is read.
 func (t *table) checkRecord(r Record) {
 	t.rows++
+	if row := content(t.splitter.raw); bytes.IndexByte(row, '\r') >= 0 && bytes.IndexByte(row, '"') < 0 {
+		t.warnOnce("CR", "a carriage return is read as data, since the first line ends in LF; "+
+			`if it ends lines here, convert the file with tr '\r' '\n'`)
+	}
 	t.totalLine = 0
 	isTotal := func(word string) bool { return len(word) == len(r.Key) && strings.EqualFold(word, string(r.Key)) }
 	if t.rows > 1 && !t.exported && slices.ContainsFunc([]string{"total", "totals", "grand total", "sum"}, isTotal) {
