@@ -26,14 +26,21 @@ type skew struct {
 func jumpClocks(ctx context.Context, t *torture, a action, hold time.Duration) error {
 	offset := time.Duration(a.Amount) * time.Minute
 	for _, name := range a.Nodes {
-		err := t.nodes[name].addSkew(skew{offset: offset})
-		pauseFor(ctx, hold/time.Duration(len(a.Nodes)))
-		if err := errors.Join(err, t.nodes[name].addSkew(skew{offset: -offset})); err != nil {
+		if err := t.offsetClock(ctx, t.nodes[name], offset, hold/time.Duration(len(a.Nodes))); err != nil {
 			return err
 		}
 		offset = -offset
 	}
 	return nil
+}
+
+func (t *torture) offsetClock(ctx context.Context, n *node, offset, hold time.Duration) error {
+	if offset < 0 && !t.oneFault { // the partner may take a node with the right time away
+		defer t.load.ClockBehind()()
+	}
+	err := n.addSkew(skew{offset: offset})
+	pauseFor(ctx, hold)
+	return errors.Join(err, n.addSkew(skew{offset: -offset}))
 }
 
 // driftClocks makes nodes' monotonic clocks run alternately too fast and too slow. Their wall clocks stay right.

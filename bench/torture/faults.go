@@ -143,7 +143,7 @@ var faults = []*fault{
 	{name: "isolate-all", needs: namespaces, kind: ofNetwork, plan: all("isolate-all"), begin: isolate, end: healNetwork},
 	{name: "leader-alone", needs: namespaces, kind: ofNetwork, plan: lead("leader-alone"), begin: cutFromNodes, end: healNetwork},
 	{name: "leader-refused", needs: namespaces, kind: ofNetwork, plan: lead("leader-refused"), begin: refuse, end: healNetwork},
-	{name: "stale-leader", needs: slowLeaders, kind: ofNetwork, plan: amount(lead("stale-leader"), 700, 900), begin: outdate, end: update},
+	{name: "stale-leader", needs: slowLeaders, kind: ofNetwork, plan: amount(lead("stale-leader"), 700, 900), during: outdate},
 	{name: "halves", needs: namespaces, kind: ofNetwork, plan: majority("halves"), begin: halve, end: healNetwork},
 	{name: "ring", needs: namespaces, kind: ofNetwork, plan: ring, begin: cutToRing, end: healNetwork},
 	{name: "cut-pair", needs: namespaces, kind: ofNetwork, plan: two("cut-pair"), begin: cutPair, end: healNetwork},
@@ -317,15 +317,13 @@ func refuse(_ context.Context, t *torture, a action) error {
 	return failed
 }
 
-// outdate leaves a leader to the pinned readers, and has its clock go slowly: so for seconds it believes that it leads, while the others have elected another one
-// and clients write to that. What it has in memory is old, and it must not answer with it.
-func outdate(ctx context.Context, t *torture, a action) error {
-	err := t.addDrift(a.Nodes, -a.Amount)
-	return errors.Join(err, cutFromNodes(ctx, t, a), t.network.refuse("clients", a.Nodes[0]))
-}
-
-func update(ctx context.Context, t *torture, a action) error {
-	return errors.Join(healNetwork(ctx, t, a), t.addDrift(a.Nodes, a.Amount))
+// outdate leaves a leader to the pinned readers and slows its clock. For seconds it believes that it still leads, while
+// the others have elected another leader and take writes. It must not answer reads from its stale state.
+func outdate(ctx context.Context, t *torture, a action, hold time.Duration) error {
+	defer t.load.ClockSlow()()
+	err := errors.Join(t.addDrift(a.Nodes, -a.Amount), cutFromNodes(ctx, t, a), t.network.refuse("clients", a.Nodes[0]))
+	pauseFor(ctx, hold)
+	return errors.Join(err, t.network.heal(), t.addDrift(a.Nodes, a.Amount))
 }
 
 // halve cuts some nodes off from the rest, not from each other.

@@ -11,7 +11,7 @@
 //	counters    incremented all run long: no two increments may return the same value, and the sum at the end is at least what was
 //	            acknowledged and at most that and what is unknown
 //	sets        values that grow by unique elements: what was acknowledged is there once, in order; the unknown at most once
-//	lives       keys with a TTL: never missing before their time, and once missing never there again
+//	ttls        keys with a TTL: they expire neither early nor late, over restarts too, and never come back
 //	locks       a short-lived one in each period, with a key beside it that takes writes from its holder alone: checked as the registers are. Tokens
 //	            rise, every write finds the one before it, and whoever has lost the lock or given it back is refused
 //	watches     of the unique keys and the sets: see watching

@@ -51,7 +51,7 @@ type Config struct {
 	Dial, DialPinned func(ctx context.Context, address string) (net.Conn, error)
 	// Reads are the options of reads that must be linearizable.
 	Reads []client.ReadOption
-	// Drift is the part by which nodes' clocks may be faster than this process's: keys live that much shorter.
+	// Drift is the fraction by which nodes' monotonic clocks may be faster or slower than this process's.
 	Drift float64
 	// Report hears of violations, from any goroutine.
 	Report func(format string, args ...any)
@@ -91,6 +91,7 @@ type Load struct {
 	sets     []*set
 	probes   *probes
 	rest     *rest
+	clocks   clockFaults
 }
 
 const (
@@ -192,7 +193,7 @@ func (l *Load) Begin() {
 		worker(func(c *client.Client, _, n int, _ *rand.Rand) { l.grow(c, s, n) })
 	}
 	for range l.cfg.Crowd.Lives {
-		worker(l.live)
+		worker(l.ttlWorker())
 	}
 	watching, unwatch := context.WithCancel(context.WithoutCancel(l.ctx))
 	l.unwatch = unwatch

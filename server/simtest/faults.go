@@ -13,7 +13,7 @@ import (
 )
 
 // fault is a row of the table. strike breaks something at some machines, drawn by picks, and says what it did.
-// Networks, disks and processes are healed at the end of a round.
+// Networks, disks, clocks and processes are healed at the end of a round.
 type fault struct {
 	name   string
 	picks  picks
@@ -83,7 +83,7 @@ var faults = []fault{
 	{name: "disks-slow", picks: majority, strike: slowDisk},
 	{name: "disk-full", picks: one, strike: fillDisk},
 	{name: "disks-full", picks: all, strike: fillDisk},
-	{name: "clock-jumps", picks: majority, strike: jump},
+	{name: "clock-jumps", picks: one, strike: jump},
 }
 
 // script goes through rounds until the simulation's time is over: peace, one to three faults with pauses between them, healing.
@@ -151,6 +151,7 @@ func (w *world) pause(ctx context.Context, from, to time.Duration) {
 // heal mends everything, starts what is down, and waits until every shard takes writes.
 func (w *world) heal(ctx context.Context, replaced bool) {
 	w.network.Heal()
+	w.healClocks()
 	for _, m := range w.machines {
 		if l := m.running(); l != nil {
 			l.drive.heal()
@@ -402,10 +403,26 @@ func fillDisk(_ *world, hit []*machine) string {
 	return ""
 }
 
-// jump sets wall clocks, up to an hour back or forth.
+// jump sets a wall clock up to an hour ahead or behind, until the end of the round. Never more than one is wrong at a
+// time: TTLs follow the time that a majority of a shard's voters has reached.
 func jump(w *world, hit []*machine) string {
-	for _, m := range hit {
-		m.wall.Store(w.random.Int64N(2*int64(time.Hour/time.Millisecond)) - int64(time.Hour/time.Millisecond))
+	if slices.ContainsFunc(w.machines, func(m *machine) bool { return m.wall.Load() != 0 }) {
+		return "skipped: a clock is wrong already"
 	}
-	return ""
+	offset := time.Duration(w.random.Int64N(2*int64(time.Hour))) - time.Hour
+	if offset < 0 {
+		w.endClockBehind = w.load.ClockBehind()
+	}
+	hit[0].wall.Store(offset.Milliseconds())
+	return offset.Round(time.Second).String()
+}
+
+func (w *world) healClocks() {
+	for _, m := range w.machines {
+		m.wall.Store(0)
+	}
+	if w.endClockBehind != nil {
+		w.endClockBehind()
+		w.endClockBehind = nil
+	}
 }

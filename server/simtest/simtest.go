@@ -82,6 +82,8 @@ type world struct {
 	load     *workload.Load
 	logger   *slog.Logger
 	result   *Result
+	// endClockBehind is set while a wall clock is behind.
+	endClockBehind func()
 	// timing is the nodes'.
 	timing raftfsm.Timing
 	// lives are the nodes' goroutines, ghosts too.
