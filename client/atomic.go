@@ -3,7 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
-	"time"
+	"slices"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
@@ -40,73 +40,6 @@ func VersionIs(key []byte, version uint64) Comparison {
 // ValueIs holds if the key exists and has this value.
 func ValueIs(key, value []byte) Comparison {
 	return Comparison{&ostrakapb.Comparison{Key: key, Expected: &ostrakapb.Comparison_Value{Value: value}}}
-}
-
-// Op is one operation of a Batch. It does what the Client's method of its name does.
-type Op struct {
-	key     []byte
-	message *ostrakapb.Op
-	err     error // of an option
-}
-
-// Get reads a key. That it does not exist is a result, not a failure.
-func Get(key []byte) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Get{Get: &ostrakapb.GetRequest{Key: key}}}}
-}
-
-// Set writes a key: see Client.Set.
-func Set(key, value []byte, opts ...SetOption) Op {
-	req := &ostrakapb.SetRequest{Key: key, Value: value}
-	op := Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Set{Set: req}}}
-	for _, opt := range opts {
-		if op.err == nil {
-			op.err = opt.set(req)
-		}
-	}
-	return op
-}
-
-// Delete removes a key: see Client.Delete. That it does not exist is a result, not a failure.
-func Delete(key []byte, opts ...DeleteOption) Op {
-	req := &ostrakapb.DeleteRequest{Key: key}
-	op := Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Delete{Delete: req}}}
-	for _, opt := range opts {
-		if op.err == nil {
-			op.err = opt.delete(req)
-		}
-	}
-	return op
-}
-
-// CompareAndSet writes a key if its value is old: see Client.CompareAndSet.
-func CompareAndSet(key, old, new []byte) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_CompareAndSet{CompareAndSet: &ostrakapb.CompareAndSetRequest{Key: key, Old: old, New: new}}}}
-}
-
-// Increment adds to a number: see Client.Increment.
-func Increment(key []byte, delta int64) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Increment{Increment: &ostrakapb.IncrementRequest{Key: key, Delta: delta}}}}
-}
-
-// Append adds to the end of a value: see Client.Append.
-func Append(key, value []byte) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Append{Append: &ostrakapb.AppendRequest{Key: key, Value: value}}}}
-}
-
-// Expire gives a key that exists a life from now: see Client.Expire.
-func Expire(key []byte, ttl time.Duration) Op {
-	millis, err := toMillis(ttl)
-	return Op{key: key, err: err, message: &ostrakapb.Op{Op: &ostrakapb.Op_Expire{Expire: &ostrakapb.ExpireRequest{Key: key, TtlMs: millis}}}}
-}
-
-// Persist takes the TTL of a key that exists away: see Client.Persist.
-func Persist(key []byte) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Persist{Persist: &ostrakapb.PersistRequest{Key: key}}}}
-}
-
-// Touch steps the version of a key that exists: see Client.Touch.
-func Touch(key []byte) Op {
-	return Op{key: key, message: &ostrakapb.Op{Op: &ostrakapb.Op_Touch{Touch: &ostrakapb.TouchRequest{Key: key}}}}
 }
 
 // BatchResult is what a batch that was done came to.
@@ -147,6 +80,8 @@ func (e *BatchError) Error() string {
 }
 func (e *BatchError) Unwrap() error { return e.Err }
 
+var atomicOp = declareWrite("atomic", (*ostrakapb.OpResult).GetAtomic, (*ostrakapb.AtomicResponse).GetVersion, nil)
+
 // Atomic does several operations on keys of one slot together, or none of them. Nobody sees anything between, and each operation sees what
 // those before it have done. It is done once, however often the client has to send it, as every write is.
 //
@@ -155,23 +90,38 @@ func (e *BatchError) Unwrap() error { return e.Err }
 // written then. ErrOutcomeUnknown.
 func (c *Client) Atomic(ctx context.Context, b Batch) (BatchResult, error) {
 	req, size, err := c.atomicRequest(b)
+	if err == nil {
+		err = c.needLevel(ctx, batchesLevel, "batches")
+	}
 	if err != nil {
 		return BatchResult{}, fmt.Errorf("atomic: %w", err)
 	}
-	if err := c.needLevel(ctx, batchesLevel, "batches"); err != nil {
-		return BatchResult{}, fmt.Errorf("atomic: %w", err)
-	}
-	run := &keyOperation{kind: kind{name: "atomic", write: true}, key: b.key(), bytes: size, header: req.Header, brings: b.brings(),
-		op: &ostrakapb.Op{Op: &ostrakapb.Op_Atomic{Atomic: req}}}
-	result, err := c.runKey(ctx, run)
+	k := new(keyCall)
+	result, err := k.run(ctx, c, &Op{operation: atomicOp, key: b.key(), otherBytes: size, header: &req.Header,
+		returnsValues: b.returnsValues(), message: &ostrakapb.Op{Op: &ostrakapb.Op_Atomic{Atomic: req}}})
 	if err != nil {
 		return BatchResult{}, err
 	}
-	done, err := b.result(result.GetAtomic())
+	resp := result.GetAtomic()
+	ops, _ := b.branch(resp.GetMet())
+	for _, op := range ops {
+		if resp.GetDone() && op.operation.write {
+			c.near.wrote(k.shard(), op.key, atomicOp.version(result))
+		}
+	}
+	done, err := b.result(resp)
 	if err == nil {
-		done.State = c.stateOf(run.attempt.route.id, done.Version, 0, 0)
+		done.State = c.stateOf(k.shard(), done.Version, 0, 0)
 	}
 	return done, err
+}
+
+// branch returns the operations that run if the comparisons are met or not, and their name in a BatchError.
+func (b *Batch) branch(met bool) ([]Op, string) {
+	if met {
+		return b.Then, "then"
+	}
+	return b.Else, "else"
 }
 
 // key is the first, whose slot is that of all.
@@ -187,16 +137,9 @@ func (b *Batch) key() []byte {
 	return nil
 }
 
-// brings: see keyOperation.
-func (b *Batch) brings() bool {
-	for _, ops := range [][]Op{b.Then, b.Else} {
-		for _, op := range ops {
-			if m := op.message; m.GetGet() != nil || m.GetSet().GetReturnPrevious() || m.GetDelete().GetReturnPrevious() {
-				return true
-			}
-		}
-	}
-	return false
+func (b *Batch) returnsValues() bool {
+	returns := func(op Op) bool { return op.returnsValues || !op.operation.write }
+	return slices.ContainsFunc(b.Then, returns) || slices.ContainsFunc(b.Else, returns)
 }
 
 // atomicRequest checks a batch and returns it with the bytes that it takes, about.
@@ -239,67 +182,37 @@ func (c *Client) atomicRequest(b Batch) (*ostrakapb.AtomicRequest, int, error) {
 	return req, size, nil
 }
 
-func (op *Op) bytes() int {
-	m := op.message
-	return len(op.key) + len(m.GetSet().GetValue()) + len(m.GetSet().GetLease()) + len(m.GetAppend().GetValue()) + len(m.GetCompareAndSet().GetOld()) + len(m.GetCompareAndSet().GetNew())
-}
-
 func (b *Batch) result(resp *ostrakapb.AtomicResponse) (BatchResult, error) {
-	ops, part := b.Then, "then"
-	if !resp.GetMet() {
-		ops, part = b.Else, "else"
-	}
+	ops, part := b.branch(resp.GetMet())
+	results := resp.GetResults()
 	switch unmet, failed := int(resp.GetUnmet()), int(resp.GetFailed()); {
-	case resp.GetDone() && len(resp.GetResults()) == len(ops):
-	case !resp.GetDone() && len(resp.GetResults()) == 1 && failed < len(ops):
-		_, err := opResultOf(resp.GetResults()[0])
-		return BatchResult{}, &BatchError{Part: part, Index: failed, Key: ops[failed].key, Err: err}
+	case resp.GetDone() && len(results) == len(ops):
+	case !resp.GetDone() && len(results) == 1 && failed < len(ops):
+		return BatchResult{}, &BatchError{Part: part, Index: failed, Key: ops[failed].key, Err: ops[failed].cause(results[0])}
 	case !resp.GetDone() && !resp.GetMet() && unmet < len(b.If):
 		return BatchResult{}, &BatchError{Part: "if", Index: unmet, Key: b.If[unmet].message.GetKey(), Err: ErrConditionNotMet}
 	default:
-		return BatchResult{}, fmt.Errorf("atomic: %w: an answer that does not fit: %d results", ErrOutcomeUnknown, len(resp.GetResults()))
+		return BatchResult{}, fmt.Errorf("atomic: %w: the node answered %d operations with %d results",
+			ErrOutcomeUnknown, len(ops), len(results))
 	}
 	done := BatchResult{Met: resp.GetMet(), Version: resp.GetVersion(), Results: make([]OpResult, len(ops))}
-	for i, r := range resp.GetResults() {
-		done.Results[i], _ = opResultOf(r)
+	for i, result := range results {
+		if !ops[i].operation.answeredBy(result) {
+			return BatchResult{}, fmt.Errorf("atomic: %s[%d]: %w", part, i, atomicOp.wrongResult(result))
+		}
+		done.Results[i], _ = ops[i].operation.inBatch(result)
 	}
 	return done, nil
 }
 
-// opResultOf reads an operation's result. The error is that of one that could not be done.
-func opResultOf(r *ostrakapb.OpResult) (OpResult, error) {
-	failed := func(ok bool, err error) error {
-		if ok {
-			return nil
-		}
-		return err
+// cause returns why a batch failed at op.
+func (op *Op) cause(result *ostrakapb.OpResult) error {
+	if detail := result.GetError(); detail != nil {
+		return understandDetail(detail, true).err
 	}
-	switch r := r.GetResult().(type) {
-	case *ostrakapb.OpResult_Error:
-		return OpResult{}, understandDetail(r.Error, true).err
-	case *ostrakapb.OpResult_Get:
-		if r.Get.GetFound() {
-			return OpResult{Value: &Value{Value: r.Get.GetValue(), Version: r.Get.GetVersion(), TTL: fromMillis(r.Get.GetTtlMs())}}, nil
-		}
-	case *ostrakapb.OpResult_Set:
-		previous := previousOf(r.Set.GetPrevious())
-		return OpResult{Value: previous}, failed(r.Set.GetDone(), &ConditionError{Version: r.Set.GetVersion(), Previous: previous})
-	case *ostrakapb.OpResult_Delete:
-		previous := previousOf(r.Delete.GetPrevious())
-		return OpResult{Value: previous, Deleted: r.Delete.GetDeleted()},
-			failed(r.Delete.GetConditionMet(), &ConditionError{Version: r.Delete.GetVersion(), Previous: previous})
-	case *ostrakapb.OpResult_CompareAndSet:
-		return OpResult{}, failed(r.CompareAndSet.GetSwapped(), &ConditionError{Version: r.CompareAndSet.GetVersion()})
-	case *ostrakapb.OpResult_Increment:
-		return OpResult{Number: r.Increment.GetValue()}, nil
-	case *ostrakapb.OpResult_Append:
-		return OpResult{Number: r.Append.GetLength()}, nil
-	case *ostrakapb.OpResult_Expire:
-		return OpResult{}, failed(r.Expire.GetFound(), ErrNotFound)
-	case *ostrakapb.OpResult_Persist:
-		return OpResult{}, failed(r.Persist.GetFound(), ErrNotFound)
-	case *ostrakapb.OpResult_Touch:
-		return OpResult{}, failed(r.Touch.GetFound(), ErrNotFound)
+	if !op.operation.answeredBy(result) {
+		return op.operation.wrongResult(result)
 	}
-	return OpResult{}, nil
+	_, err := op.operation.inBatch(result)
+	return err
 }

@@ -54,8 +54,8 @@ func TestASlowWriteIsNotForgottenForLaterOnes(t *testing.T) {
 		request uint64
 	}
 	given := make(map[name]bool)
-	take := func() *writeName {
-		w, h := new(writeName), new(ostrakapb.Header)
+	take := func() *writeID {
+		w, h := new(writeID), new(ostrakapb.Header)
 		if err := w.take(with, true); err != nil {
 			t.Fatal(err)
 		}

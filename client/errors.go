@@ -188,8 +188,8 @@ const (
 	verifyCluster
 	// askLeader: the replica is not known to be new enough for the read.
 	askLeader
-	// newName: the shard does not know the write's session, or what became of its number, any more: see writeName.judge.
-	newName
+	// newWriteID: the shard does not know the write's session, or what became of its number, any more: see writeID.judge.
+	newWriteID
 )
 
 // failure is a failed attempt, understood.
@@ -199,6 +199,9 @@ type failure struct {
 	remedy remedy
 	// detail is the server's own account; nil: the failure came from the transport.
 	detail *ostrakapb.ErrorDetail
+	// answerFull marks a read that failed within a Batch RPC. A node refuses those that its answer has no room for as
+	// overload, which says nothing about the shard's load.
+	answerFull bool
 }
 
 // silent holds where the node said nothing at all.
@@ -251,8 +254,8 @@ var reasons = map[ostrakapb.Reason]struct {
 	ostrakapb.Reason_REASON_WRONG_CLUSTER:    {err: ErrWrongCluster, remedy: verifyCluster},
 	ostrakapb.Reason_REASON_DEADLINE:         {err: ErrUnavailable, remedy: waitThere},
 	ostrakapb.Reason_REASON_UNSUPPORTED:      {err: ErrUnsupported, remedy: giveUp},
-	ostrakapb.Reason_REASON_SESSION_UNKNOWN:  {err: ErrUnavailable, remedy: newName},
-	ostrakapb.Reason_REASON_RESULT_FORGOTTEN: {err: ErrUnavailable, remedy: newName},
+	ostrakapb.Reason_REASON_SESSION_UNKNOWN:  {err: ErrUnavailable, remedy: newWriteID},
+	ostrakapb.Reason_REASON_RESULT_FORGOTTEN: {err: ErrUnavailable, remedy: newWriteID},
 	ostrakapb.Reason_REASON_COMPACTED:        {err: ErrCompacted, remedy: giveUp},
 	ostrakapb.Reason_REASON_TOO_OLD:          {err: ErrTooOld, remedy: askLeader},
 	ostrakapb.Reason_REASON_VIEW_LOST:        {err: ErrScanLost, remedy: waitThere},
@@ -299,7 +302,7 @@ func understand(err error, write, sent bool) failure {
 func understandDetail(d *ostrakapb.ErrorDetail, write bool) failure {
 	row, known := reasons[d.GetReason()]
 	switch {
-	case write && row.remedy != newName && outcomeUnknown(d, known):
+	case write && row.remedy != newWriteID && outcomeUnknown(d, known):
 		return failure{err: fmt.Errorf("%w: %s", ErrOutcomeUnknown, explanation(d)), remedy: giveUp, detail: d}
 	case !known, !write && row.err == ErrOutcomeUnknown:
 		// A reason of a newer server, or a read that met a lost leadership: nothing was changed, so another

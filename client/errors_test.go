@@ -55,7 +55,7 @@ func TestEveryReasonHasItsError(t *testing.T) {
 		if errors.Is(f.err, ErrOutcomeUnknown) != (reason == ostrakapb.Reason_REASON_OUTCOME_UNKNOWN && f.remedy == giveUp) {
 			t.Errorf("%s of a write that the server says is not done: %v", name, f.err)
 		}
-		if reasons[reason].remedy == newName {
+		if reasons[reason].remedy == newWriteID {
 			continue // it speaks of this sending only
 		}
 		detail := notDone(reason)

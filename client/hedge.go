@@ -75,17 +75,18 @@ func (h *hedging) learn(late bool) {
 
 // note is told how attempts end. h may be nil.
 func (h *hedging) note(f *failure) {
-	if h != nil && f != nil && errors.Is(f.err, ErrOverloaded) {
+	if h != nil && f != nil && !f.answerFull && errors.Is(f.err, ErrOverloaded) {
 		h.rest()
 	}
 }
 
 func (h *hedging) rest() { h.restUntil.Store(monotonic(time.Now().Add(hedgeRest))) }
 
-// call makes an attempt over its node's stream, and, if that takes too long, over another's as well. a is that of the answer afterwards.
-func (h *hedging) call(ctx context.Context, a *attempt, op *ostrakapb.Op) outcome {
-	call := h.c.newCall(a, op, a.began)
-	first, err := a.node.pipeline.push(call)
+// call makes an attempt over its node's stream, and, if that takes too long, over another's as well. The request's node becomes the one that answered.
+func (h *hedging) call(ctx context.Context, k *keyCall) outcome {
+	r := &k.req
+	call := k.encode(&k.call, r, k.roundBegan)
+	first, err := r.node.pipeline.push(call)
 	if err != nil {
 		return outcome{err: err}
 	}
@@ -108,22 +109,22 @@ func (h *hedging) call(ctx context.Context, a *attempt, op *ostrakapb.Op) outcom
 			h.learn(true)
 		}
 		if now := time.Now(); first.silentFor(now) >= after {
-			a.node.hush(now)
+			r.node.hush(now)
 		}
-		if other = h.other(a); other == nil { // there may be one later: the budget fills, and nodes speak again
+		if other = h.other(r); other == nil { // there may be one later: the budget fills, and nodes speak again
 			timer.Reset(max(after, hedgeFirst))
 		}
 	}
-	hedge := h.c.newCall(a, op, time.Now())
+	hedge := k.encode(&k.call, r, time.Now())
 	second, err := other.pipeline.push(hedge)
 	if err != nil {
 		return first.wait(ctx, call)
 	}
-	return h.race(ctx, a, other, [2]*pipe{first, second}, [2]*pipelineCall{call, hedge})
+	return h.race(ctx, r, other, [2]*pipe{first, second}, [2]*pipelineCall{call, hedge})
 }
 
 // race waits for the better of two outcomes.
-func (h *hedging) race(ctx context.Context, a *attempt, other *node, pipes [2]*pipe, calls [2]*pipelineCall) (o outcome) {
+func (h *hedging) race(ctx context.Context, r *request, other *node, pipes [2]*pipe, calls [2]*pipelineCall) (o outcome) {
 	won := 0
 	select {
 	case <-calls[0].done:
@@ -143,21 +144,21 @@ func (h *hedging) race(ctx context.Context, a *attempt, other *node, pipes [2]*p
 		o = pipes[won].wait(ctx, calls[won])
 	}
 	if won == 1 {
-		a.node = other
+		r.node = other
 	}
 	h.c.telemetry.hedged(ctx, won == 1)
 	return o
 }
 
 // other chooses the replica for a hedge, one that has fallen silent only where all have; nil: there must be none now.
-func (h *hedging) other(a *attempt) *node {
+func (h *hedging) other(r *request) *node {
 	now := time.Now()
 	if monotonic(now) < h.restUntil.Load() {
 		return nil
 	}
 	var chosen *node
-	for _, n := range a.route.replicas {
-		if n == a.node || n.suspected() || n.pipeline.absent() {
+	for _, n := range r.route.replicas {
+		if n == r.node || n.suspected() || n.pipeline.absent() {
 			continue
 		}
 		if chosen == nil || chosen.hushed() && !n.hushed() {

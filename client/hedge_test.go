@@ -101,11 +101,11 @@ func TestHedgesInVirtualTime(t *testing.T) {
 		defer c.Close()
 		sr := c.routes.Load().shards[1]
 		first, second := sr.replicas[0], sr.replicas[1]
-		if other := c.hedging.other(&attempt{route: sr, node: first}); other != second {
+		if other := c.hedging.other(&request{route: sr, node: first}); other != second {
 			t.Errorf("a hedge would go to %v", other)
 		}
 		second.suspect()
-		if other := c.hedging.other(&attempt{route: sr, node: first}); other != nil || !second.suspected() {
+		if other := c.hedging.other(&request{route: sr, node: first}); other != nil || !second.suspected() {
 			t.Errorf("a hedge would go to %v, which is suspected", other)
 		}
 		if time.Sleep(suspectFor); second.suspected() {

@@ -143,67 +143,47 @@ func (d *demand) of(id shard.ID, stale bool) (s seen, maxAgeMicros int64) {
 	return d.seen[id], maxAgeMicros
 }
 
-// fill puts into a read what is demanded of its shard.
-func (d *demand) fill(op *ostrakapb.Op, id shard.ID, stale bool) {
-	if d == nil {
-		return
-	}
-	s, maxAge := d.of(id, stale)
-	switch o := op.GetOp().(type) {
-	case *ostrakapb.Op_Get:
-		o.Get.AtLeastVersion, o.Get.AtLeastIndex, o.Get.MaxAgeUs = s.version, s.index, maxAge
-	case *ostrakapb.Op_Ttl:
-		o.Ttl.AtLeastVersion, o.Ttl.AtLeastIndex, o.Ttl.MaxAgeUs = s.version, s.index, maxAge
-	}
+// readFields point to the fields of a read's request that say how fresh its answer must be.
+type readFields struct {
+	level                        *ostrakapb.ReadLevel
+	atLeastVersion, atLeastIndex *uint64
+	maxAgeMicros                 *int64
 }
 
-// shownState is the part of an answer that tells what it shows.
+// fillRead sets them for r's next attempt.
+func (k *call) fillRead(f readFields, r *request) {
+	if k.stale && !r.anyReplica {
+		*f.level = ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE
+	}
+	s, maxAge := k.demand.of(r.route.id, r.anyReplica)
+	*f.atLeastVersion, *f.atLeastIndex, *f.maxAgeMicros = s.version, s.index, maxAge
+}
+
+// shownState is the part of a read's response that says how fresh it is.
 type shownState interface {
 	GetSeenVersion() uint64
 	GetSeenIndex() uint64
 	GetAgeUs() int64
 }
 
-// judge looks whether a stale answer shows what was demanded: a node of an earlier build does not know of demands. nil: it does.
-func (d *demand) judge(result *ostrakapb.OpResult, id shard.ID) *failure {
-	switch r := result.GetResult().(type) {
-	case *ostrakapb.OpResult_Get:
-		return d.judgeState(r.Get, id)
-	case *ostrakapb.OpResult_Ttl:
-		return d.judgeState(r.Ttl, id)
-	}
-	return nil
-}
-
-func (d *demand) judgeState(shown shownState, id shard.ID) *failure {
+// check returns nil if a stale answer meets the demand. A node of an older build ignores demands.
+func (d *demand) check(shown shownState, id shard.ID) *failure {
 	s, maxAge := d.of(id, true)
 	if shown.GetSeenVersion() >= s.version && shown.GetSeenIndex() >= s.index && (maxAge == 0 || shown.GetAgeUs() > 0) {
 		return nil
 	}
-	return &failure{err: fmt.Errorf("%w: a node does not say how old its state is", ErrTooOld), remedy: askLeader}
+	return &failure{err: fmt.Errorf("%w: the node does not report how stale it is", ErrTooOld), remedy: askLeader}
 }
 
-// tooOld decides what comes after a replica that can't show that it is new enough. It returns true once, when the read is to be the
-// leader's from now on; the failure says whether there is another attempt at all.
-func (k *kind) tooOld(f *failure, attempts, replicas int) (toLeader bool) {
+// fallBackToLeader handles a replica that is too far behind for r: the leader is asked next, or with OrFail the other
+// replicas.
+func (k *call) fallBackToLeader(r *request) {
 	switch {
-	case !k.stale: // the leader said it: what is demanded is not there any more, or never was
-		f.remedy = giveUp
+	case !r.anyReplica: // the leader itself lacks what the token names
+		r.failure.remedy = giveUp
 	case !k.strict:
-		k.stale = false
-		return true
-	case attempts >= replicas:
-		f.remedy = giveUp
-	}
-	return false
-}
-
-// linearizable makes a read the leader's.
-func linearizable(op *ostrakapb.Op) {
-	switch o := op.GetOp().(type) {
-	case *ostrakapb.Op_Get:
-		o.Get.Level, o.Get.MaxAgeUs = ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE, 0
-	case *ostrakapb.Op_Ttl:
-		o.Ttl.Level, o.Ttl.MaxAgeUs = ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE, 0
+		r.anyReplica = false
+	case r.shard.history.attempts >= len(r.route.replicas):
+		r.failure.remedy = giveUp
 	}
 }

@@ -8,14 +8,14 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// GetResult is one key's part of a MultiGet. Err is as from Get; Value is valid where it is nil.
+// GetResult is the result of [Client.MultiGet] for one key. Value is valid if Err is nil.
 type GetResult struct {
 	Value
 	Err error
 }
 
-// MultiGet reads keys of any shards, with few requests to each node, and returns a result for each key in
-// order. It is not atomic: each key is read at its own moment. Errors are per key, as from Get.
+// MultiGet reads keys of any shards, in few requests per node, and returns one result per key, in order. It is not
+// atomic: each key is read at its own point in time. Errors are per key, as for [Client.Get].
 func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption) []GetResult {
 	o := newReadOptions(opts)
 	results := make([]GetResult, len(keys))
@@ -26,7 +26,7 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 		}
 		return results
 	}
-	m := c.newMulti(kind{name: "multi-get", stale: o.stale(), strict: o.strict}, len(keys))
+	m := c.newMultiCall(kind{name: "multi-get", stale: o.stale(), strict: o.strict}, len(keys))
 	defer m.release()
 	m.demand = demand
 	reads := spareReads.take(len(keys))
@@ -37,8 +37,9 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 		if r.near, results[i].Value, ok = c.near.get(ctx, o, key, demand); ok {
 			continue
 		}
-		r.op.Op, r.kind.Get, r.get.Key, r.get.Level, r.to = &r.kind, &r.get, key, o.level, &results[i]
-		m.add(key, nil, nil, &r.op)
+		r.to = &results[i]
+		op := r.message.init(key, o.level)
+		m.add(&op, nil)
 	}
 	m.run(ctx)
 	for i := range m.parts {
@@ -47,40 +48,39 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 			r.to.Value, r.to.Err = c.valueOf(p.route.id, p.result.GetGet())
 		}
 		if r.to.Err == nil {
-			r.near.put(r.get.Key, &r.to.Value)
+			r.near.put(p.key, &r.to.Value)
 		}
 	}
 	return results
 }
 
-// SetItem is one key to be written by MultiSet.
+// SetItem is one key for [Client.MultiSet] to write.
 type SetItem struct {
 	Key, Value []byte
-	// TTL is the key's life from now; 0: no expiry.
+	// TTL is the key's time to live, at least 1 ms; 0 means no expiry.
 	TTL time.Duration
-	// Lease attaches the key to another, as WithLease does; nil: none. It contradicts a TTL.
+	// Lease attaches the key to a lease, as [WithLease] does; nil means none. It cannot be combined with a TTL.
 	Lease []byte
 }
 
-// MultiSet writes keys of any shards, with few requests to each node, and returns an error, or nil, for each
-// item in order. It is not atomic: each item is a Set of its own, and some may be done where others fail. Two
-// items of one key are written in an order that is not defined. Errors are as from Set.
+// MultiSet writes keys of any shards, in few requests per node, and returns one error or nil per item, in order. It
+// is not atomic: some items may be written while others fail. Items with the same key are written in no defined
+// order. Errors are as for [Client.Set].
 func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
-	m := c.newMulti(kind{name: "multi-set", write: true}, len(items))
+	m := c.newMultiCall(kind{name: "multi-set", write: true}, len(items))
 	defer m.release()
 	sets := spareWrites.take(len(items))
 	defer spareWrites.give(sets)
 	for i, item := range items {
 		s := &(*sets)[i]
-		s.op.Op, s.kind.Set, s.set.Key, s.set.Value, s.set.Header = &s.kind, &s.set, item.Key, item.Value, &s.header
-		var err error
+		op, req := s.message.init(item.Key, item.Value, nil), &s.message.request
 		if item.TTL != 0 {
-			s.set.TtlMs, err = toMillis(item.TTL)
+			req.TtlMs, op.err = toMillis(item.TTL)
 		}
-		if s.set.Lease = item.Lease; len(item.Lease) > 0 {
-			err = cmp.Or(err, c.needLevel(ctx, leasesLevel, "leases"))
+		if req.Lease = item.Lease; len(item.Lease) > 0 {
+			op.err = cmp.Or(op.err, c.needLevel(ctx, leasesLevel, "leases"))
 		}
-		m.add(item.Key, item.Value, err, &s.op).header = &s.header
+		m.add(&op, &s.header)
 	}
 	m.run(ctx)
 	errs := make([]error, len(items))
@@ -90,14 +90,14 @@ func (c *Client) MultiSet(ctx context.Context, items []SetItem) []error {
 	return errs
 }
 
-// MultiDelete deletes keys of any shards, with few requests to each node, and returns for each key in order
-// what became of it, and an error or nil. It is not atomic. Errors are as from Delete.
+// MultiDelete deletes keys of any shards, in few requests per node, and returns one result and one error or nil per
+// key, in order. It is not atomic. Errors are as for [Client.Delete].
 func (c *Client) MultiDelete(ctx context.Context, keys [][]byte) ([]DeleteResult, []error) {
-	m := c.newMulti(kind{name: "multi-delete", write: true}, len(keys))
+	m := c.newMultiCall(kind{name: "multi-delete", write: true}, len(keys))
 	defer m.release()
 	for _, key := range keys {
-		req := &ostrakapb.DeleteRequest{Key: key, Header: new(ostrakapb.Header)}
-		m.add(key, nil, nil, &ostrakapb.Op{Op: &ostrakapb.Op_Delete{Delete: req}}).header = req.Header
+		op := Delete(key)
+		m.add(&op, new(ostrakapb.Header))
 	}
 	m.run(ctx)
 	results, errs := make([]DeleteResult, len(keys)), make([]error, len(keys))

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -116,49 +115,11 @@ func (r *nearRead) put(key []byte, v *Value) {
 	}
 }
 
-// wrote is told of every write that this client has had an answer to.
-func (n *nearCaches) wrote(id shard.ID, op *ostrakapb.Op, result *ostrakapb.OpResult) {
-	if len(n.all) == 0 {
-		return
-	}
-	eachWritten(op, result, func(key []byte, version uint64) {
-		if cache := n.of(key); cache != nil {
-			if s := cache.shard(id); s != nil {
-				s.wrote(key, version)
-			}
-		}
-	})
-}
-
-// eachWritten calls fn for the keys of a write, with the version that the answer tells: of the key now, or of its deletion. 0: it tells none.
-func eachWritten(op *ostrakapb.Op, result *ostrakapb.OpResult, fn func(key []byte, version uint64)) {
-	switch o := op.GetOp().(type) {
-	case *ostrakapb.Op_Set:
-		fn(o.Set.GetKey(), result.GetSet().GetVersion())
-	case *ostrakapb.Op_Delete:
-		fn(o.Delete.GetKey(), max(result.GetDelete().GetVersion(), result.GetDelete().GetDeletedVersion()))
-	case *ostrakapb.Op_CompareAndSet:
-		fn(o.CompareAndSet.GetKey(), result.GetCompareAndSet().GetVersion())
-	case *ostrakapb.Op_Increment:
-		fn(o.Increment.GetKey(), result.GetIncrement().GetVersion())
-	case *ostrakapb.Op_Append:
-		fn(o.Append.GetKey(), result.GetAppend().GetVersion())
-	case *ostrakapb.Op_Expire:
-		fn(o.Expire.GetKey(), result.GetExpire().GetVersion())
-	case *ostrakapb.Op_Persist:
-		fn(o.Persist.GetKey(), result.GetPersist().GetVersion())
-	case *ostrakapb.Op_Touch:
-		fn(o.Touch.GetKey(), result.GetTouch().GetVersion())
-	case *ostrakapb.Op_Atomic:
-		done, version := o.Atomic.GetThenOps(), result.GetAtomic().GetVersion()
-		if !result.GetAtomic().GetMet() {
-			done = o.Atomic.GetElseOps()
-		}
-		if !result.GetAtomic().GetDone() {
-			return
-		}
-		for _, each := range done {
-			eachWritten(each, nil, func(key []byte, _ uint64) { fn(key, version) })
+// wrote is told of every acknowledged write of this client, with the version that operation.version gives.
+func (n *nearCaches) wrote(id shard.ID, key []byte, version uint64) {
+	if cache := n.of(key); cache != nil {
+		if s := cache.shard(id); s != nil {
+			s.wrote(key, version)
 		}
 	}
 }

@@ -258,8 +258,8 @@ func (s *nearShard) prove(ctx context.Context, c *Client) {
 func (s *nearShard) ask(ctx context.Context, c *Client, used [][]byte) (position, error) {
 	ctx, cancel := context.WithTimeout(ctx, NearCacheAge)
 	defer cancel()
-	o := &positionOperation{kind: kind{name: "near cache"}, shard: s.part.shard, used: used}
-	err := c.admit(ctx, &o.kind, o, new(attempt))
+	o := c.newPositionCall("near cache", s.part.shard, used)
+	err := o.doUnobserved(ctx, o)
 	if err == nil {
 		s.count(o.response.GetCountsUse())
 	}

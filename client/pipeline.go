@@ -68,7 +68,7 @@ type pipeline struct {
 type pipelineCall struct {
 	op       []byte // as ostrakapb.AppendOp makes it
 	write    bool
-	held     bool // see attempt
+	held     bool // see call.held
 	epoch    uint64
 	route    *shardRoute
 	deadline time.Time

@@ -317,7 +317,7 @@ func TestLargeValuesGoAlone(t *testing.T) {
 	// Who has never set one learns of large values by getting one, and has writes that may bring others back go by themselves from then on.
 	other := f.client()
 	mustSet(t, other, "small", "v")
-	p, writing := other.pool.nodes["n1:7400"].pipeline, keyOperation{brings: true}
+	p, writing := other.pool.nodes["n1:7400"].pipeline, keyCall{returnsValues: true}
 	if writing.goesAlone(p) {
 		t.Error("small values are no reason to leave the stream")
 	}

@@ -9,43 +9,55 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// course is what one operation, or one shard's part of a multi-operation, remembers between its attempts.
-type course struct {
+// history is what a call, or a watch's stream, remembers of its attempts at one shard.
+type history struct {
 	attempts int
 	// redirects counts answers that named another leader.
 	redirects int
-	// renamed counts answers that gave the operation another name.
-	renamed int
+	// renewals counts answers that gave a write a new ID.
+	renewals int
 	// turn counts the replicas asked for want of a known leader.
 	turn int
-	// last is the latest failure as the caller would see it.
+	// last is the latest error.
 	last error
+}
+
+// choose returns the node for the shard's stale or linearizable requests in this round.
+func (s *callShard) choose(sr *shardRoute, stale bool) *node {
+	chosen := &s.round.leader
+	if stale {
+		chosen = &s.round.replica
+	}
+	if *chosen == nil {
+		*chosen = s.history.next(sr, stale)
+	}
+	return *chosen
 }
 
 // next picks the node of the next attempt: the leader if it is known and not suspected; otherwise, and for
 // stale reads, the replicas in turn, suspects only if there is nobody else.
-func (w *course) next(sr *shardRoute, stale bool) *node {
-	w.attempts++
-	if stale && w.attempts == 1 {
-		w.turn = sr.staleTurn()
+func (h *history) next(sr *shardRoute, stale bool) *node {
+	h.attempts++
+	if stale && h.attempts == 1 {
+		h.turn = sr.staleTurn()
 	}
 	leader := sr.leader.Load()
 	if !stale && leader != nil && !leader.suspected() {
 		return leader
 	}
 	for range sr.replicas {
-		n := sr.replicas[w.turn%len(sr.replicas)]
-		w.turn++
+		n := sr.replicas[h.turn%len(sr.replicas)]
+		h.turn++
 		if !n.suspected() && !(stale && n.passedOver()) {
 			return n
 		}
 	}
 	// All are suspects, and the turn is back where it was. The known leader is as good a guess as any.
-	if !stale && leader != nil && w.attempts%2 == 1 {
+	if !stale && leader != nil && h.attempts%2 == 1 {
 		return leader
 	}
-	n := sr.replicas[w.turn%len(sr.replicas)]
-	w.turn++
+	n := sr.replicas[h.turn%len(sr.replicas)]
+	h.turn++
 	return n
 }
 
@@ -57,36 +69,38 @@ func doubt(n *node, shards ...*shardRoute) {
 	}
 }
 
-// settle draws the consequences of a failed attempt: what it teaches about leaders and the map, and how long
-// to pause before the next. An error means that there must be none.
-func (c *Client) settle(ctx context.Context, way *course, rt *routes, sr *shardRoute, n *node, f *failure) (time.Duration, error) {
-	way.last = f.err
+// noteFailure learns what any failed attempt tells: that the node is alive, and whether there is a newer map.
+func (c *Client) noteFailure(rt *routes, sr *shardRoute, n *node, f *failure) {
 	if f.detail != nil {
 		n.trust()
 		if shard.Epoch(f.detail.GetEpoch()) > rt.m.Epoch() && f.remedy != refreshMap {
 			c.refreshSoon()
 		}
 	}
-	c.cfg.logger.Debug("attempt failed", "node", n.address, "shard", sr.id, "attempt", way.attempts, "error", f.err)
-	pause := backOff(way.attempts)
+	c.cfg.logger.Debug("attempt failed", "node", n.address, "shard", sr.id, "error", f.err)
+}
+
+// redirect applies the remedy of a failure that will be retried, so that the next attempt goes to a better node. It
+// returns how long to pause before that.
+func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node, f *failure) time.Duration {
+	c.noteFailure(rt, sr, n, f)
+	pause := backOff(h.attempts)
 	switch f.remedy {
-	case giveUp:
-		return 0, f.err
 	case followLeader:
 		sr.forget(n)
 		if leader := c.named(rt, f.detail); leader != nil && leader != n {
 			sr.learn(leader)
 			// Two nodes may each take the other for the leader for a while: only the first hops are free.
-			way.redirects++
+			h.redirects++
 			switch down := leader.hurry(); {
-			case down && way.redirects <= 4: // what is sent before it is connected fails
+			case down && h.redirects <= 4: // what is sent before it is connected fails
 				pause = min(pause, pauseFirst)
-			case way.redirects <= 2 && !leader.suspected():
+			case h.redirects <= 2 && !leader.suspected():
 				pause = 0
 			}
 		}
-	case newName:
-		if way.renamed++; way.renamed <= 2 {
+	case newWriteID:
+		if h.renewals++; h.renewals <= 2 {
 			pause = 0
 		}
 	case askLeader:
@@ -109,7 +123,7 @@ func (c *Client) settle(ctx context.Context, way *course, rt *routes, sr *shardR
 	if wish := f.retryAfter(); wish > 0 {
 		pause = max(pause, jitter(wish))
 	}
-	return pause, nil
+	return pause
 }
 
 // named is the leader that an answer names; nil: it names none that can be reached. The address of the answer

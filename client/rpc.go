@@ -3,32 +3,46 @@ package client
 import (
 	"context"
 	"time"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// alone makes one attempt by a call of its own, and understands the failure; nil: it was answered.
-func (c *Client) alone(ctx context.Context, a *attempt, bytes int, send func(context.Context) error) *failure {
-	ctx, cancel := context.WithDeadline(ctx, a.deadline)
+func (k *call) epoch() uint64 { return uint64(k.routes.m.Epoch()) }
+
+// identify fills in the header of a request that goes by an RPC of its own. A stream's messages have a common header.
+func (k *call) identify(h *ostrakapb.Header) { h.Epoch, h.ClientId = k.epoch(), k.c.cfg.clientID[:] }
+
+// rpc makes an attempt by an RPC of its own, which carries so many bytes. It returns nil if that was answered.
+func (s *singleCall) rpc(ctx context.Context, bytes int, invoke func(context.Context) error) *failure {
+	ctx, cancel := context.WithDeadline(ctx, s.deadline)
 	defer cancel()
-	return c.send(ctx, []*shardRoute{a.route}, a.node, sending{write: a.write, held: a.held(), bytes: bytes}, send)
+	r := &s.req
+	what := rpcInfo{node: r.node, shards: []*shardRoute{r.route}, write: s.write, held: s.held(r), bytes: bytes}
+	return s.c.rpc(ctx, what, invoke)
 }
 
-// sending is what a request that goes by itself carries.
-type sending struct {
-	write bool
-	// held: as in attempt; of any part.
+// rpcInfo describes one RPC to a node.
+type rpcInfo struct {
+	node *node
+	// shards are those whose requests it carries.
+	shards []*shardRoute
+	write  bool
+	// held: call.held is true of one of its requests.
 	held  bool
 	bytes int
 }
 
-// sendBytesPerSecond is how slowly a large write may go without being given up.
+// sendBytesPerSecond is the slowest rate at which a large write may travel without being given up.
 const sendBytesPerSecond = 4 << 20
 
-// send sends once to one node, for these shards, and understands the failure; nil: it was answered.
+// rpc runs invoke under the attempt's timeouts, and returns nil if it was answered.
 //
-// What has begun to be answered is waited for: a large answer may take long. Else a read is given up after the attempt timeout. A write makes
-// the node suspect then, so that other calls look for another leader, and is given up if nothing of it was sent. One that was sent
-// waits for its answer, as long as it takes if it is held; else as long again as it took to be suspect, and what its bytes may take.
-func (c *Client) send(ctx context.Context, shards []*shardRoute, n *node, what sending, send func(context.Context) error) *failure {
+// An answer that has begun is waited for, since a large one may take long. Otherwise a read is given up after the
+// attempt timeout. At that time a write makes its node suspect, so that other calls look for another leader, and is
+// given up if nothing of it was sent. If it was sent, it waits as long again, plus the time its bytes may take; a held
+// write waits until the deadline.
+func (c *Client) rpc(ctx context.Context, what rpcInfo, invoke func(context.Context) error) *failure {
+	n, shards := what.node, what.shards
 	marked, mark := withSendMark(ctx)
 	var cancel context.CancelFunc
 	if what.write {
@@ -62,7 +76,7 @@ func (c *Client) send(ctx context.Context, shards []*shardRoute, n *node, what s
 		}).Stop()
 	}
 	defer cancel()
-	err := send(marked)
+	err := invoke(marked)
 	if err == nil {
 		n.trust()
 		return nil

@@ -249,8 +249,7 @@ func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, erro
 	if h.view.begun() {
 		return h.view.next(ctx, s.c.cfg.timeout, size)
 	}
-	way := kind{name: "scan", stale: s.options.read.stale(), strict: s.options.read.strict}
-	p := &page{kind: way, routes: s.routes, demand: s.demand, view: h.view, request: &ostrakapb.ScanRequest{
+	p := &pageCall{scanRoutes: s.routes, view: h.view, request: &ostrakapb.ScanRequest{
 		Header:   new(ostrakapb.Header),
 		Shard:    uint32(h.shard),
 		Start:    s.next,
@@ -260,50 +259,49 @@ func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, erro
 		Cursor:   h.cursor,
 		KeysOnly: s.options.keysOnly,
 	}}
-	if err := s.c.repeat(ctx, &p.kind, p, new(attempt)); err != nil {
+	p.c, p.demand = s.c, s.demand
+	p.kind = kind{name: "scan", stale: s.options.read.stale(), strict: s.options.read.strict}
+	if err := p.do(ctx, p); err != nil {
 		return nil, err
 	}
 	return p.response, nil
 }
 
-// page is the operation that fetches one page of one shard. Each attempt is a call of its own.
-type page struct {
-	kind
-	// routes are those that the scan began with: it has to begin again with newer ones.
-	routes   *routes
-	request  *ostrakapb.ScanRequest
-	response *ostrakapb.ScanResponse
-	demand   *demand
-	// view is to be begun by it; nil: the page has its own moment.
+// pageCall is the sender that fetches one page of one shard.
+type pageCall struct {
+	singleCall
+	// scanRoutes are those that the scan began with. It must begin again with newer ones.
+	scanRoutes *routes
+	request    *ostrakapb.ScanRequest
+	response   *ostrakapb.ScanResponse
+	// view is the consistent scan's stream that this call opens; nil: the page stands alone.
 	view *scanView
 }
 
-func (p *page) route(r *routes) (*shardRoute, error) {
-	if r != p.routes {
+func (p *pageCall) locate(rt *routes, _ *request) (*shardRoute, error) {
+	if rt != p.scanRoutes {
 		return nil, errMapChanged
 	}
-	return r.shards[shard.ID(p.request.GetShard())], nil
+	return rt.shards[shard.ID(p.request.GetShard())], nil
 }
 
-func (p *page) try(ctx context.Context, c *Client, a *attempt) *failure {
-	c.fill(p.request.Header, a, true)
-	least, maxAge := p.demand.of(a.route.id, p.stale)
-	p.request.AtLeastVersion, p.request.AtLeastIndex, p.request.MaxAgeUs = least.version, least.index, maxAge
-	f := c.alone(ctx, a, 0, func(ctx context.Context) (err error) {
+func (p *pageCall) send(ctx context.Context, _ []*request) {
+	r, req := &p.req, p.request
+	p.identify(req.Header)
+	p.fillRead(readFields{&req.Level, &req.AtLeastVersion, &req.AtLeastIndex, &req.MaxAgeUs}, r)
+	f := p.rpc(ctx, 0, func(ctx context.Context) (err error) {
 		if p.view != nil {
-			p.response, err = p.view.begin(ctx, a.node, p.request)
+			p.response, err = p.view.begin(ctx, r.node, req)
 			return err
 		}
-		p.response, err = a.node.kv.Scan(ctx, p.request)
+		p.response, err = r.node.kv.Scan(ctx, req)
 		return err
 	})
-	if f == nil && p.stale {
-		f = p.demand.judgeState(p.response, a.route.id)
+	if f == nil && r.anyReplica {
+		f = p.demand.check(p.response, r.route.id)
 	}
-	return f
+	r.attempted(f)
 }
-
-func (p *page) toLeader() { p.request.Level = ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE }
 
 // head is one shard's part of a merge: what it holds of its current page.
 type head struct {

@@ -128,8 +128,8 @@ func (s *session) lowestUnanswered() uint64 {
 	return s.lowest
 }
 
-// writeName is the name of a write that is under way. Its zero value has none yet.
-type writeName struct {
+// writeID is the name of a write that is under way. Its zero value has none yet.
+type writeID struct {
 	with    *shardSession
 	session *session // nil: none
 	number  uint64
@@ -143,7 +143,7 @@ type writeName struct {
 var errMoved = errors.New("the key has moved to another shard meanwhile")
 
 // take gives the write a name for its next sending, to this shard, unless it has one. opening: the cluster has sessions.
-func (w *writeName) take(with *shardSession, opening bool) error {
+func (w *writeID) take(with *shardSession, opening bool) error {
 	if w.session != nil && w.with != with {
 		if w.maybeDone {
 			return fmt.Errorf("%w: %w", ErrOutcomeUnknown, errMoved)
@@ -159,7 +159,7 @@ func (w *writeName) take(with *shardSession, opening bool) error {
 }
 
 // drop ends the name: nobody waits for it any more.
-func (w *writeName) drop() {
+func (w *writeID) drop() {
 	if w.session != nil {
 		w.session.end(w.number)
 		w.session = nil
@@ -167,19 +167,22 @@ func (w *writeName) drop() {
 }
 
 // fill puts the name into a header, which has the attempt's number.
-func (w *writeName) fill(h *ostrakapb.Header) {
+func (w *writeID) fill(h *ostrakapb.Header) {
 	h.Request, h.LowestUnanswered = w.number, w.session.lowestUnanswered()
 	h.SessionBorn, h.OpenSession = w.session.born, w.asks
 	h.Undone = h.Attempt > 1 && !w.maybeDone
 }
 
 // repeatable: the write may be sent again though the outcome of a sending is not known.
-func (w *writeName) repeatable() bool { return w.asks || w.session.born != 0 }
+func (w *writeID) repeatable() bool { return w.asks || w.session.born != 0 }
+
+// held reports whether r must wait for its answer: it cannot be retried unless nothing of it was sent.
+func (k *call) held(r *request) bool { return k.write && !r.id.repeatable() }
 
 // judge decides what a failed sending means for the write.
-func (w *writeName) judge(f *failure) {
+func (w *writeID) judge(f *failure) {
 	switch {
-	case f.remedy == newName:
+	case f.remedy == newWriteID:
 		if f.detail.GetReason() == ostrakapb.Reason_REASON_SESSION_UNKNOWN {
 			w.with.renew(w.session, f.detail.GetShardTimeMs())
 		}

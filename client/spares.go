@@ -6,38 +6,28 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// Gets and sets make up nearly all calls, and each takes half a kilobyte on its way, which is used again. Nobody looks at that
-// once the call has returned: streams and gRPC are given the encoded operation.
+// Gets and sets are nearly all calls, so their memory is pooled. Nothing refers to it once the call has returned:
+// streams and gRPC are given the encoded operation.
 var (
 	spareGets spares[struct {
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Get
-		get    ostrakapb.GetRequest
-		header ostrakapb.Header
-		run    keyOperation
+		message getMessage
+		call    keyCall
 	}]
 	spareSets spares[struct {
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Set
-		set    ostrakapb.SetRequest
-		header ostrakapb.Header
-		run    keyOperation
+		message setMessage
+		call    keyCall
 	}]
 
-	// The same for each key of a multi-operation.
-	spareParts spareLists[part]
+	// The same for each key of a multi-key call.
+	spareParts spareLists[keyRequest]
 	spareReads spareLists[struct {
-		op   ostrakapb.Op
-		kind ostrakapb.Op_Get
-		get  ostrakapb.GetRequest
-		near nearRead
-		to   *GetResult
+		message getMessage
+		near    nearRead
+		to      *GetResult
 	}]
 	spareWrites spareLists[struct {
-		op     ostrakapb.Op
-		kind   ostrakapb.Op_Set
-		set    ostrakapb.SetRequest
-		header ostrakapb.Header
+		message setMessage
+		header  ostrakapb.Header
 	}]
 )
 

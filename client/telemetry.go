@@ -105,8 +105,8 @@ func (t *telemetry) near(ctx context.Context, hit bool) {
 // callReport is what telemetry learns of a finished call.
 type callReport struct {
 	err error
-	// last is the call's last attempt. Its node is nil if there was none.
-	last *attempt
+	// last is the request that was attempted last; nil: none was.
+	last *request
 	// keys counts those of a multi-key call.
 	keys int
 }
@@ -122,7 +122,7 @@ func (t *telemetry) observe(ctx context.Context, name string, call func(context.
 	began := time.Now()
 	r := call(ctx)
 	took := time.Since(began)
-	if r.last.node != nil {
+	if r.last != nil {
 		attributes = append(attributes, r.last.node.attributes...)
 	}
 	if r.err != nil {
@@ -138,8 +138,8 @@ func (t *telemetry) observe(ctx context.Context, name string, call func(context.
 	switch {
 	case r.keys > 1:
 		span.SetAttributes(semconv.DBOperationBatchSize(r.keys))
-	case r.last.node != nil:
-		span.SetAttributes(attribute.Int("ostraka.attempts", int(r.last.number)),
+	case r.last != nil:
+		span.SetAttributes(attribute.Int("ostraka.attempts", int(r.last.attempts)),
 			attribute.Int("ostraka.shard", int(r.last.route.id)))
 	}
 	if r.err != nil {

@@ -236,8 +236,8 @@ func (w *Watch) place(ctx context.Context, rt *routes, from *Token) error {
 	asking.SetLimit(pagesAtOnce)
 	for _, p := range w.parts {
 		asking.Go(func() error {
-			o := &positionOperation{kind: kind{name: "watch"}, shard: p.shard}
-			if err := w.c.repeat(ctx, &o.kind, o, new(attempt)); err != nil {
+			o := w.c.newPositionCall("watch", p.shard, nil)
+			if err := o.do(ctx, o); err != nil {
 				return err
 			}
 			p.received = positionOf(o.response.GetPosition())
@@ -248,28 +248,33 @@ func (w *Watch) place(ctx context.Context, rt *routes, from *Token) error {
 	return asking.Wait()
 }
 
-// positionOperation asks a shard's leader where its changes stand.
-type positionOperation struct {
-	kind
+// positionCall is the sender that asks a shard's leader for its latest position.
+type positionCall struct {
+	singleCall
 	shard    shard.ID
-	used     [][]byte // keys that were read lately from the near cache
+	used     [][]byte // keys recently read from the near cache
 	response *ostrakapb.PositionResponse
 }
 
-func (o *positionOperation) route(r *routes) (*shardRoute, error) {
-	if sr := r.shards[o.shard]; sr != nil {
-		return sr, nil
-	}
-	return nil, fmt.Errorf("%w: shard %d is gone", ErrUnavailable, o.shard)
+func (c *Client) newPositionCall(name string, id shard.ID, used [][]byte) *positionCall {
+	p := &positionCall{shard: id, used: used}
+	p.c, p.name = c, name
+	return p
 }
 
-func (o *positionOperation) toLeader() {} // it asks nobody else
+func (p *positionCall) locate(rt *routes, _ *request) (*shardRoute, error) {
+	if sr := rt.shards[p.shard]; sr != nil {
+		return sr, nil
+	}
+	return nil, fmt.Errorf("%w: shard %d no longer exists", ErrUnavailable, p.shard)
+}
 
-func (o *positionOperation) try(ctx context.Context, c *Client, a *attempt) *failure {
-	return c.alone(ctx, a, 0, func(ctx context.Context) (err error) {
-		o.response, err = a.node.kv.Position(ctx, &ostrakapb.PositionRequest{Epoch: a.epoch, Shard: uint32(o.shard), UsedKeys: o.used})
+func (p *positionCall) send(ctx context.Context, _ []*request) {
+	req := &ostrakapb.PositionRequest{Epoch: p.epoch(), Shard: uint32(p.shard), UsedKeys: p.used}
+	p.req.attempted(p.rpc(ctx, 0, func(ctx context.Context) (err error) {
+		p.response, err = p.req.node.kv.Position(ctx, req)
 		return err
-	})
+	}))
 }
 
 // Next returns the next change, and waits for it. Errors: ctx's, even while changes wait, after which the watch goes on; and those that end it: a

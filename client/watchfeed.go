@@ -223,7 +223,7 @@ func (f *watchFeed) all() []*watchPart {
 // run is the feed's goroutine. It ends with the feed's context: at the latest with the client's.
 func (f *watchFeed) run() {
 	defer f.cancel()
-	var way course
+	var way history
 	for f.ctx.Err() == nil {
 		if err := f.c.checkCluster(); err != nil {
 			f.giveUp(err)
@@ -256,19 +256,18 @@ func (f *watchFeed) run() {
 		if failed.silent() {
 			doubt(n, sr)
 		}
-		pause, err := f.c.settle(f.ctx, &way, rt, sr, n, failed)
-		if err != nil {
-			f.giveUp(err)
+		if failed.remedy == giveUp {
+			f.giveUp(failed.err)
 			continue
 		}
-		if !f.c.pause(f.ctx, pause, retryRoom) {
+		if !f.c.pause(f.ctx, f.c.redirect(f.ctx, &way, rt, sr, n, failed), retryRoom) {
 			return
 		}
 	}
 }
 
 // choose picks the node to follow; nil: there is none that could have what is needed.
-func (f *watchFeed) choose(sr *shardRoute, way *course) *node {
+func (f *watchFeed) choose(sr *shardRoute, way *history) *node {
 	if f.lacking == nil {
 		return way.next(sr, false)
 	}
@@ -292,7 +291,7 @@ func (f *watchFeed) giveUp(err error) {
 }
 
 // follow feeds the parts from one node until that fails.
-func (f *watchFeed) follow(n *node, way *course) *failure {
+func (f *watchFeed) follow(n *node, way *history) *failure {
 	ctx, cancel := context.WithCancel(f.ctx)
 	defer cancel()
 	patience := 3*watchBeat + f.c.cfg.attemptTimeout
@@ -321,7 +320,7 @@ func (f *watchFeed) follow(n *node, way *course) *failure {
 		}
 		silence.Reset(patience)
 		n.trust()
-		*way = course{attempts: 1}
+		*way = history{attempts: 1}
 		if fail := f.receive(n, r); fail != nil {
 			return fail
 		}
