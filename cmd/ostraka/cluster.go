@@ -118,10 +118,13 @@ func (a *app) bootstrap(ctx context.Context, spec client.BootstrapSpec, asJSON b
 	}
 	defer admin.Close()
 	made, err := admin.Bootstrap(ctx, spec)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case asJSON:
+	}
+	for line := range strings.Lines(made.Warning) {
+		a.say("warning: %s", strings.TrimSpace(line))
+	}
+	if asJSON {
 		return a.printJSON(made)
 	}
 	existing := ""

@@ -56,7 +56,9 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 	flags.StringVar(&cfg.ID, "id", "", "the node's permanent `name` in its cluster")
 	flags.StringVar(&cfg.DataDir, "data-dir", "", "`directory` for the node's identity, log and snapshots")
 	flags.StringVar(&cfg.Listen, "listen", defaultEndpoint, "`host:port` to listen on for clients and other nodes")
-	flags.StringVar(&cfg.Advertise, "advertise", "", "`host:port` at which others reach this node (default --listen)")
+	flags.StringVar(&cfg.Advertise, "advertise", "",
+		"`host:port` at which others reach this node "+
+			"(default the address given to bootstrap, or --listen once it changes)")
 	flags.StringSliceVar(&cfg.Peers, "peers", nil,
 		"`addresses` of other nodes; needed only when every address in the cluster has changed")
 	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
@@ -89,7 +91,7 @@ func limitFlags(flags *pflag.FlagSet, cfg *server.Config) {
 	flags.IntVar(&cfg.Limits.ValueBytesMax, "value-bytes-max", 0,
 		"largest value in `bytes`, up to 64MiB; use the same on all nodes (default 8MiB)")
 	flags.IntVar(&cfg.Limits.ConnectionsMax, "connections-max", 0,
-		"maximum number of open connections (default 16384, or what the open file limit allows)")
+		"maximum number of client connections (default 16384, or what the open file limit allows)")
 	flags.IntVar(&cfg.Limits.CallsMax, "calls-max", 0,
 		"maximum number of concurrent requests that are not pipelined, such as scans (default 4096)")
 	flags.IntVar(&cfg.Limits.WatchesMax, "watches-max", 0, "maximum number of open watches (default 65536)")

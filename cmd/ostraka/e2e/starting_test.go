@@ -36,7 +36,10 @@ func TestClientWaitsForAStartingNode(t *testing.T) {
 	if err := status.Wait(); err != nil {
 		t.Errorf("status: %v, %s", err, table)
 	}
-	if code, _, stderr := ostraka(t, "", "cluster", "bootstrap", "--nodes", "n1="+address); code != 0 {
+	// Bootstrap names the node differently than its file does, and says so.
+	named := strings.Replace(address, "127.0.0.1", "localhost", 1)
+	code, _, stderr := ostraka(t, "", "cluster", "bootstrap", "--nodes", "n1="+named, "--timeout", "80")
+	if code != 0 || !strings.HasPrefix(stderr, "warning: ") || !strings.Contains(stderr, address) {
 		t.Fatalf("bootstrap: exit code %d, %s", code, stderr)
 	}
 	if err := ping.Wait(); err != nil || pong.String() != "PONG\n" {
