@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
 	"github.com/ostraka-db/ostraka/client"
 )
 
 // ForOstraka measures a cluster of Ostraka. Close ends its client, not the cluster.
-func ForOstraka(ctx context.Context, c *cluster.Cluster) (*Ostraka, error) {
+func ForOstraka(ctx context.Context, c *local.Cluster) (*Ostraka, error) {
 	cl, err := client.New(ctx, c.Endpoints())
 	if err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func ForOstraka(ctx context.Context, c *cluster.Cluster) (*Ostraka, error) {
 
 // Ostraka is a Cluster of real processes, one group for each shard.
 type Ostraka struct {
-	cluster *cluster.Cluster
+	cluster *local.Cluster
 	client  *client.Client
 	keys    [][]byte // one of each shard
 }
@@ -48,11 +48,11 @@ func (o *Ostraka) Write(ctx context.Context, group int) error {
 
 // Settle implements Cluster.
 func (o *Ostraka) Settle(ctx context.Context) (string, error) {
-	s, err := o.cluster.AwaitStatus(ctx, cluster.Healthy)
+	s, err := o.cluster.AwaitStatus(ctx, local.Healthy)
 	if err != nil {
 		return "", err
 	}
-	node, _ := cluster.MostLeading(s)
+	node, _ := local.MostLeading(s)
 	return node, nil
 }
 
