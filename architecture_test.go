@@ -27,9 +27,9 @@ var mayImport = map[string][]string{
 	"shard":   {},
 	"proto":   {"shard"}, // the map as a message
 	// The store alone and in a node, beside Redis.
-	"bench/memory": {"store", "client", "bench"},
+	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
-	"bench/single": {"client", "proto"},
+	"bench/internal/measure/single": {"client", "proto"},
 	// Real nodes and clients in virtual time.
 	"server/simtest": {"server", "client", "bench", "raftfsm"},
 	// A real node for users' own tests.
@@ -44,7 +44,8 @@ var onlyIn = map[string]string{
 	"github.com/vmihailenco/msgpack":          "raftfsm",
 	"github.com/tidwall/btree":                "store",
 	"github.com/spf13/cobra":                  "cmd",
-	"github.com/prometheus":                   "server",
+	"github.com/prometheus/procfs":            "bench",
+	"github.com/prometheus/client_":           "server",
 	"github.com/HdrHistogram/hdrhistogram-go": "bench",
 }
 

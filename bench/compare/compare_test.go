@@ -159,7 +159,7 @@ func TestADeadNodeIsNoticed(t *testing.T) {
 	if err := syscall.Kill(e.pids()[1], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	<-e.nodes[1].exited
+	<-e.nodes[1].Exited()
 	if _, err := c.drive(ctx, load, e); err == nil || !strings.Contains(err.Error(), "etcd n2 has ended (signal: killed)") {
 		t.Errorf("driven with two nodes: %v", err)
 	}

@@ -1,20 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"strconv"
-	"syscall"
 	"time"
-)
 
-// tick is the kernel's unit of CPU time in /proc (USER_HZ, 100 on every Linux that Go runs on).
-const tick = 10 * time.Millisecond
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
+)
 
 // cpuSample is what has been used since some fixed moment.
 type cpuSample struct {
@@ -35,80 +27,13 @@ type cpuUse struct {
 	Others float64 `json:"others"`
 }
 
-func sampleCPU() (cpuSample, error) {
-	s := cpuSample{groups: make(map[int]time.Duration)}
-	stats, err := filepath.Glob("/proc/[0-9]*/stat")
-	if err != nil {
+func sampleCPU() (s cpuSample, err error) {
+	if s.groups, err = proc.GroupCPUTimes(); err != nil {
 		return s, err
 	}
-	for _, path := range stats {
-		data, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
-			continue // it has ended meanwhile
-		}
-		if err != nil {
-			return s, err
-		}
-		group, used, err := parseStat(data)
-		if err != nil {
-			return s, fmt.Errorf("%s: %w", path, err)
-		}
-		s.groups[group] += used
-	}
-	machine, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return s, err
-	}
-	if s.machine, err = parseMachine(machine); err != nil {
-		return s, err
-	}
-	var self syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &self); err != nil {
-		return s, err
-	}
-	s.client = time.Duration(self.Utime.Nano() + self.Stime.Nano())
-	s.at = time.Now()
-	return s, nil
-}
-
-// parseStat reads a process's group and its CPU time, with that of its children that it has waited for, from a line
-// in the form of proc(5): after the name in brackets come state, ppid, pgrp, …, utime, stime, cutime, cstime.
-func parseStat(line []byte) (group int, used time.Duration, err error) {
-	fields := bytes.Fields(line[bytes.LastIndexByte(line, ')')+1:])
-	const pgrp, utime, cstime = 5 - 3, 14 - 3, 17 - 3
-	if len(fields) <= cstime {
-		return 0, 0, fmt.Errorf("%d fields", len(fields))
-	}
-	if group, err = strconv.Atoi(string(fields[pgrp])); err != nil {
-		return 0, 0, err
-	}
-	for _, f := range fields[utime : cstime+1] {
-		n, err := strconv.ParseInt(string(f), 10, 64)
-		if err != nil {
-			return 0, 0, err
-		}
-		used += time.Duration(n) * tick
-	}
-	return group, used, nil
-}
-
-// parseMachine reads the busy time of all cores from the first line of /proc/stat: user, nice, system, idle, iowait,
-// irq, softirq. What a hypervisor stole and guests used is left out.
-func parseMachine(stat []byte) (time.Duration, error) {
-	line, _, _ := bytes.Cut(stat, []byte("\n"))
-	fields := bytes.Fields(line)
-	if len(fields) < 8 || string(fields[0]) != "cpu" {
-		return 0, fmt.Errorf("/proc/stat begins with %q", line)
-	}
-	var busy time.Duration
-	for _, i := range []int{1, 2, 3, 6, 7} {
-		n, err := strconv.ParseInt(string(fields[i]), 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		busy += time.Duration(n) * tick
-	}
-	return busy, nil
+	s.machine, err = proc.MachineCPUTime()
+	s.client, s.at = proc.OwnCPUTime(), time.Now()
+	return s, err
 }
 
 // since tells the use between an earlier sample and this one. The groups named are those of the system under load and of the

@@ -18,7 +18,7 @@
 // # The clients
 //
 // etcd's and Ostraka's clients carry all callers over few connections; Ostraka's also joins calls that wait at the same time
-// into one message. Redis gets a connection for each caller, as pools of its common clients do. With -redis-client joined its
+// into one message. Redis is driven by go-redis, with a pooled connection for each caller. With -redis-client joined its
 // calls are joined too: then it does two to three times the writes and many times the reads, and a claim about the servers
 // alone must be made against that.
 //

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
 // Where etcd's clients connect to.
@@ -33,7 +33,7 @@ type etcd struct {
 	// procs are the processors that each member may use at once; 0: all.
 	procs int
 
-	nodes   children
+	nodes   proc.Group
 	members []etcdMember     // of the nodes
 	control *clientv3.Client // to all members
 	driven  etcdTarget
@@ -53,7 +53,7 @@ func (e *etcd) start(ctx context.Context, dir string) (err error) {
 	if e.control, err = newEtcdClient(endpoints...); err != nil {
 		return err
 	}
-	err = e.nodes.await(ctx, "etcd serves", func(ctx context.Context) (bool, error) {
+	err = e.nodes.Await(ctx, "etcd serves", func(ctx context.Context) (bool, error) {
 		asked, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err := e.control.Get(asked, "ready")
@@ -82,10 +82,6 @@ func (e *etcd) start(ctx context.Context, dir string) (err error) {
 
 // startNodes runs the members and returns their endpoints for clients.
 func (e *etcd) startNodes(dir string) (endpoints []string, err error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
 	addresses, err := cluster.FreeAddresses(2 * nodesPerSystem)
 	if err != nil {
 		return nil, err
@@ -101,7 +97,7 @@ func (e *etcd) startNodes(dir string) (endpoints []string, err error) {
 			ClientURL: "http://" + clients[i], PeerURL: "http://" + peers[i],
 			InitialCluster: strings.Join(initial, ","),
 		}
-		m := etcdMember{spec: spec, dir: dir, line: append(cluster.Limit(e.procs), self)}
+		m := etcdMember{spec: spec, dir: dir, line: append(cluster.Limit(e.procs), proc.Self(etcdNodeArgument)...)}
 		node, err := m.run()
 		if err != nil {
 			return nil, err
@@ -120,12 +116,13 @@ type etcdMember struct {
 	line []string
 }
 
-func (m etcdMember) run() (*child, error) {
+func (m etcdMember) run() (*proc.Process, error) {
 	arg, err := json.Marshal(m.spec)
 	if err != nil {
 		return nil, err
 	}
-	return startChild("etcd "+m.spec.Name, m.dir, filepath.Join(m.dir, m.spec.Name+".log"), m.line[0], append(slices.Clone(m.line[1:]), etcdNodeArgument, string(arg))...)
+	return proc.Start(proc.Spec{Name: "etcd " + m.spec.Name, Line: append(slices.Clone(m.line), string(arg)),
+		Dir: m.dir, LogPath: filepath.Join(m.dir, m.spec.Name+".log")})
 }
 
 func newEtcdClient(endpoints ...string) (*clientv3.Client, error) {
@@ -169,8 +166,8 @@ func plural(n int, noun string) string {
 }
 
 func (e *etcd) target() bench.Target { return &e.driven }
-func (e *etcd) pids() []int          { return e.nodes.pids() }
-func (e *etcd) alive() error         { return e.nodes.alive() }
+func (e *etcd) pids() []int          { return e.nodes.Pids() }
+func (e *etcd) alive() error         { return e.nodes.Err() }
 
 // verify compares the members' hashes of all they hold at the same revision.
 func (e *etcd) verify(ctx context.Context) error {
@@ -178,7 +175,7 @@ func (e *etcd) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return e.nodes.await(ctx, "etcd's members hold the same", func(ctx context.Context) (bool, error) {
+	return e.nodes.Await(ctx, "etcd's members are identical", func(ctx context.Context) (bool, error) {
 		hashes := make(map[uint32]bool)
 		for _, endpoint := range e.control.Endpoints() {
 			h, err := e.control.HashKV(ctx, endpoint, now.Header.Revision)
@@ -201,7 +198,7 @@ func (e *etcd) stop() error {
 	if e.control != nil {
 		_ = e.control.Close()
 	}
-	err := e.nodes.stop()
+	err := e.nodes.Stop()
 	e.driven.clients, e.control, e.nodes, e.members = nil, nil, nil, nil
 	return err
 }

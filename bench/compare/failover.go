@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench/failover"
@@ -64,7 +63,7 @@ func compareFailovers(ctx context.Context, opts *options, stdout, progress io.Wr
 				return fmt.Errorf("%s: %w", name, err)
 			}
 			samples[name] = append(samples[name], s)
-			fmt.Fprintf(progress, "%d/%d: %s's writes stood still for %s\n", i+1, opts.failovers, title(name), s.Gap.Round(100*time.Microsecond))
+			fmt.Fprintf(progress, "%d/%d: %s's writes stalled for %s\n", i+1, opts.failovers, title(name), s.Gap.Round(100*time.Microsecond))
 		}
 	}
 	return writeFailovers(stdout, names, samples)
@@ -72,7 +71,7 @@ func compareFailovers(ctx context.Context, opts *options, stdout, progress io.Wr
 
 func writeFailovers(w io.Writer, names []string, samples map[string][]failover.Sample) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "longest time without an acknowledged write around each kill -9 of a leader, in ms; calls that failed after all that their client tried\n\n"+
+	fmt.Fprintf(&b, "longest gap between acknowledged writes around each kill -9 of a leader, in ms; calls that failed despite retries\n\n"+
 		"| system | kills | p50 | p90 | p99 | max | failed calls |\n| ------ | ----: | --: | --: | --: | --: | -----------: |\n")
 	for _, name := range names {
 		s := failover.Summarize(samples[name])
@@ -105,7 +104,7 @@ func (e *etcdFailovers) Write(ctx context.Context, _ int) error {
 
 // Settle waits until every member answers and knows the same leader, and has applied what that one had.
 func (e *etcdFailovers) Settle(ctx context.Context) (node string, err error) {
-	err = e.nodes.await(ctx, "etcd is well", func(ctx context.Context) (bool, error) {
+	err = e.nodes.Await(ctx, "etcd is healthy", func(ctx context.Context) (bool, error) {
 		leaders := make(map[uint64]string)
 		var applied []uint64
 		for _, m := range e.members {
@@ -135,13 +134,9 @@ func (e *etcdFailovers) member(node string) int {
 func (e *etcdFailovers) End(_ context.Context, node string, gently bool) error {
 	c := e.nodes[e.member(node)]
 	if gently {
-		return c.stop()
+		return c.Stop()
 	}
-	if err := syscall.Kill(-c.pid(), syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
-		return err
-	}
-	<-c.exited
-	return nil
+	return c.Kill()
 }
 
 func (e *etcdFailovers) Restart(_ context.Context, node string) (err error) {

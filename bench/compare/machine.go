@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
@@ -12,6 +11,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
 // machine is where the figures come from.
@@ -42,7 +44,7 @@ const (
 
 // describeMachine refuses a directory in memory, where a sync costs nothing and every figure would lie.
 func describeMachine(ctx context.Context, dir string) (machine, error) {
-	m := machine{Cores: runtime.NumCPU(), CPU: cpuModel(), Go: runtime.Version(), Commit: commit(ctx)}
+	m := machine{Cores: runtime.NumCPU(), CPU: proc.CPUModel(), Go: runtime.Version(), Commit: commit(ctx)}
 	var memory syscall.Sysinfo_t
 	if err := syscall.Sysinfo(&memory); err != nil {
 		return m, err
@@ -69,22 +71,9 @@ func describeMachine(ctx context.Context, dir string) (machine, error) {
 	return m, err
 }
 
-func cpuModel() string {
-	info, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return "unknown"
-	}
-	for line := range strings.SplitSeq(string(info), "\n") {
-		if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
-			return strings.TrimSpace(value)
-		}
-	}
-	return "unknown"
-}
-
 // commit names what is checked out in the current directory.
 func commit(ctx context.Context) string {
-	out, err := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty").Output()
+	out, _, err := proc.Output(ctx, "git", "describe", "--always", "--dirty")
 	if err != nil {
 		return ""
 	}
@@ -135,6 +124,5 @@ func syncTime(dir string) (p50, p99 float64, err error) {
 		}
 		times[i] = float64(time.Since(begin)) / float64(time.Microsecond)
 	}
-	slices.Sort(times)
-	return times[syncTries/2], times[syncTries*99/100], nil
+	return stats.Percentile(times, 50), stats.Percentile(times, 99), nil
 }

@@ -57,7 +57,7 @@ func exitStatus(ctx context.Context, err error, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "compare: %s\nRun it with -help for all flags.\n", usage.message)
 		return exitUsage
 	case err != nil && ctx.Err() != nil:
-		fmt.Fprintf(stderr, "compare: interrupted (%v); all nodes have been ended\n", context.Cause(ctx))
+		fmt.Fprintf(stderr, "compare: interrupted (%v); all nodes have been stopped\n", context.Cause(ctx))
 		return exitError
 	case err != nil:
 		fmt.Fprintf(stderr, "compare: %v\n", err)

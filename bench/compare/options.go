@@ -83,15 +83,15 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	callers := set.String("callers", "64,256,1024", "`list` of numbers of concurrent callers")
 	set.IntVar(&opts.rounds, "rounds", 5, "rounds; medians are printed")
 	set.DurationVar(&opts.duration, "duration", 5*time.Second, "length of one measurement")
-	set.DurationVar(&opts.warmUp, "warm-up", time.Second, "length of the same load before it, not counted")
+	set.DurationVar(&opts.warmUp, "warm-up", time.Second, "length of the warm-up before each measurement")
 	set.IntVar(&opts.keys, "keys", 100_000, "number of different keys")
 	set.IntVar(&opts.valueSize, "value-size", 128, "`bytes` of a value; a key has 16")
-	set.Uint64Var(&opts.seed, "seed", 1, "of the random choices")
-	set.Float64Var(&opts.noiseMax, "noise-max", 0.2, "measure again, twice at most, what everything else on the machine disturbed with more than so many `cores`")
+	set.Uint64Var(&opts.seed, "seed", 1, "seed for keys and values")
+	set.Float64Var(&opts.noiseMax, "noise-max", 0.2, "repeat a measurement, at most twice, if other processes used more than this many `cores`")
 	set.StringVar(&opts.dir, "dir", "", "`directory` for the systems' data, on the disk to be measured; empty: the system's temporary one")
-	set.BoolVar(&opts.keepData, "keep-data", false, "leave data and logs of the systems where they are")
-	set.StringVar(&opts.json, "json", "", "`file` for everything measured")
-	set.StringVar(&opts.plot, "plot", "", "`file` for the figures as a picture (SVG)")
+	set.BoolVar(&opts.keepData, "keep-data", false, "keep the systems' data and logs")
+	set.StringVar(&opts.json, "json", "", "write all results to this `file`")
+	set.StringVar(&opts.plot, "plot", "", "write an SVG plot to this `file`")
 	set.StringVar(&opts.binary, "binary", "", "the ostraka `executable`; empty: built from this repository")
 	set.IntVar(&opts.shards, "shards", 0, "shards of Ostraka; 0: its default")
 	set.Func("ostraka-arg", "an `argument` for every ostraka server, such as --election-timeout=2s; may be repeated", func(arg string) error {
@@ -104,7 +104,7 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	set.StringVar(&opts.etcdEndpoints, "etcd-endpoints", etcdLeader, "what they connect to: the leader, or all members in turn")
 	set.StringVar(&opts.redisServer, "redis-server", "redis-server", "the Redis `executable`")
 	set.StringVar(&opts.redisClient, "redis-client", redisPerCaller, "per-caller: a connection for each; joined: callers share round trips on a few")
-	set.IntVar(&opts.failovers, "failovers", 0, "kill the leader of etcd and of Ostraka so often, in turn, and measure how long writes stand still, instead of load")
+	set.IntVar(&opts.failovers, "failovers", 0, "instead of throughput, measure how long writes stall after this many kills of etcd's and Ostraka's leaders")
 	quick := set.Bool("quick", false, "a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
 
 	if err := set.Parse(args); err != nil {
@@ -147,7 +147,7 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	return &opts, opts.validate()
 }
 
-// names reads a list of which each part is one of known, and none comes twice.
+// names reads a list of which each part is one of known, and none is given twice.
 func names(flag, list string, known []string) ([]string, error) {
 	var all []string
 	for name := range strings.SplitSeq(list, ",") {
@@ -155,7 +155,7 @@ func names(flag, list string, known []string) ([]string, error) {
 			return nil, usagef("-%s: %q is none of %s", flag, name, strings.Join(known, ", "))
 		}
 		if slices.Contains(all, name) {
-			return nil, usagef("-%s: %s comes twice", flag, name)
+			return nil, usagef("-%s: %s is given twice", flag, name)
 		}
 		all = append(all, name)
 	}
@@ -170,7 +170,7 @@ func counts(flag, list string) ([]int, error) {
 			return nil, usagef("-%s: %q is not a number from 1 to %d", flag, field, callersMax)
 		}
 		if slices.Contains(all, n) {
-			return nil, usagef("-%s: %d comes twice", flag, n)
+			return nil, usagef("-%s: %d is given twice", flag, n)
 		}
 		all = append(all, n)
 	}

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
 	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -65,24 +65,20 @@ func (o *ostraka) executable(ctx context.Context, dir string) (string, error) {
 	if o.binary != "" {
 		return filepath.Abs(o.binary)
 	}
-	repository, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", ostrakaModule).Output()
+	repository, _, err := proc.Output(ctx, "go", "list", "-m", "-f", "{{.Dir}}", ostrakaModule)
 	if err != nil {
 		return "", fmt.Errorf("where is Ostraka's source? run this in bench/compare, or name the executable with -binary: %w", err)
 	}
 	binary := filepath.Join(dir, "ostraka")
-	build := exec.CommandContext(ctx, "go", "build", "-o", binary, "./cmd/ostraka")
-	build.Dir = strings.TrimSpace(string(repository))
-	if out, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build ./cmd/ostraka: %w: %s", err, out)
-	}
-	return binary, nil
+	_, _, err = proc.Output(ctx, "go", "-C", strings.TrimSpace(string(repository)), "build", "-o", binary, "./cmd/ostraka")
+	return binary, err
 }
 
 // ostrakaVersion asks the binary, which knows its commit where the Go tool stamped it.
 func ostrakaVersion(ctx context.Context, binary string) (string, error) {
-	out, err := exec.CommandContext(ctx, binary, "version").Output()
+	out, _, err := proc.Output(ctx, binary, "version")
 	if err != nil {
-		return "", fmt.Errorf("%s version: %w", binary, err)
+		return "", err
 	}
 	version := strings.Join(strings.Split(strings.TrimSpace(string(out)), "\n"), ", ")
 	return strings.TrimPrefix(version, "ostraka "), nil
@@ -118,7 +114,7 @@ func (o *ostraka) pids() []int {
 func (o *ostraka) alive() error {
 	for _, p := range o.cluster.Nodes() {
 		if !p.Running() {
-			return fmt.Errorf("ostraka %s has ended: %s", p.ID, o.cluster.Logs(logTailBytes))
+			return fmt.Errorf("ostraka %s has exited: %s", p.ID, o.cluster.Logs(proc.TailBytes))
 		}
 	}
 	return nil

@@ -11,8 +11,11 @@ import (
 	"strconv"
 	"strings"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
 // How callers share connections to Redis.
@@ -29,75 +32,12 @@ type redis struct {
 	client         string
 	connectionsMax int
 
-	nodes     children
-	addresses []string    // the primary's first
-	control   []*respConn // one to each
-	await     *replicated
-	driven    closingTarget
+	nodes     proc.Group
+	addresses []string          // the primary's first
+	control   []*goredis.Client // one for each
+	wait      *replicationWait
+	driven    *redisTarget
 	version   string
-}
-
-// closingTarget is a target with connections.
-type closingTarget interface {
-	bench.Target
-	close()
-}
-
-// replicated is the request that follows writes in the same round trip, and answers once they are where they must be.
-type replicated struct {
-	name      string
-	arguments [][]byte
-	// promise says it in words, caveat in few what is missing; empty: nothing.
-	promise, caveat string
-	// check returns an error unless the reply says that it is so.
-	check func(reply) error
-}
-
-// replicationWaitMillis is how long Redis waits for replicas before it answers with less.
-const replicationWaitMillis = "5000"
-
-var errNotReplicated = errors.New("redis: the write is not where it must be to count")
-
-// waitAOF is for servers from 7.2 on.
-var waitAOF = &replicated{
-	name:      "WAITAOF",
-	arguments: [][]byte{[]byte("1"), []byte("1"), []byte(replicationWaitMillis)},
-	promise:   "SET and WAITAOF 1 1 in one round trip: in the append-only files of the primary and one replica, synced",
-	check: func(r reply) error {
-		if err := r.err(); err != nil {
-			return err
-		}
-		if len(r.elements) != 2 || r.elements[0].number < 1 || r.elements[1].number < 1 {
-			return fmt.Errorf("%w: WAITAOF 1 1 answered %s", errNotReplicated, numbers(r.elements))
-		}
-		return nil
-	},
-}
-
-// waitMemory is for older ones.
-var waitMemory = &replicated{
-	name:      "WAIT",
-	arguments: [][]byte{[]byte("1"), []byte(replicationWaitMillis)},
-	promise: "SET and WAIT 1 in one round trip: synced at the primary, and received by one replica. " +
-		"WAIT does NOT wait for the replica's fsync: this server has no WAITAOF (7.2 and later do), so Redis promises less here",
-	caveat: "WAIT 1: synced at the primary alone, the replica only has it",
-	check: func(r reply) error {
-		if err := r.err(); err != nil {
-			return err
-		}
-		if r.number < 1 {
-			return fmt.Errorf("%w: WAIT 1 answered %d", errNotReplicated, r.number)
-		}
-		return nil
-	},
-}
-
-func numbers(elements []reply) string {
-	var all []string
-	for _, e := range elements {
-		all = append(all, strconv.FormatInt(e.number, 10))
-	}
-	return "[" + strings.Join(all, " ") + "]"
 }
 
 func (r *redis) start(ctx context.Context, dir string) (err error) {
@@ -118,20 +58,20 @@ func (r *redis) start(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	for i := range r.control {
-		if err = r.checkSync(i); err != nil {
+		if err = r.checkSync(ctx, i); err != nil {
 			return err
 		}
 	}
-	if err = r.nodes.await(ctx, "Redis's replicas follow", func(context.Context) (bool, error) { return r.following() }); err != nil {
+	if err = r.nodes.Await(ctx, "Redis's replicas follow", func(ctx context.Context) (bool, error) { return r.following(ctx) }); err != nil {
 		return err
 	}
-	if err = r.chooseWait(); err != nil {
+	if err = r.chooseWait(ctx); err != nil {
 		return err
 	}
 	if r.client == redisJoined {
-		r.driven = newJoined(r.addresses[0], r.await)
+		r.driven = newJoined(r.addresses[0], r.wait)
 	} else {
-		r.driven = newPerCaller(r.addresses[0], r.await, r.connectionsMax)
+		r.driven = newPerCaller(r.addresses[0], r.wait, r.connectionsMax)
 	}
 	return nil
 }
@@ -154,46 +94,40 @@ func (r *redis) startNodes(ctx context.Context, server, dir string) (err error) 
 		if err := os.Mkdir(data, 0o755); err != nil {
 			return err
 		}
-		args := []string{"--bind", host, "--port", port, "--dir", data, "--daemonize", "no",
+		line := []string{server, "--bind", host, "--port", port, "--dir", data, "--daemonize", "no",
 			"--appendonly", "yes", "--appendfsync", "always",
 			"--save", "", // the append-only file is what counts; snapshots beside it would only cost
 			"--repl-diskless-sync-delay", "0"} // the first copy is of nothing
 		if i > 0 {
-			args = append(args, "--replicaof", primaryHost, primaryPort)
+			line = append(line, "--replicaof", primaryHost, primaryPort)
 		}
-		node, err := startChild("redis "+name, data, filepath.Join(dir, name+".log"), server, args...)
+		node, err := proc.Start(proc.Spec{Name: "redis " + name, Line: line, Dir: data, LogPath: data + ".log"})
 		if err != nil {
 			return err
 		}
 		r.nodes = append(r.nodes, node)
 	}
 	for _, address := range r.addresses {
-		err := r.nodes.await(ctx, "redis-server answers", func(ctx context.Context) (bool, error) {
-			c, err := dialRESP(ctx, address)
-			if err != nil {
-				return false, err
-			}
-			if _, err := c.do("PING"); err != nil {
-				return false, errors.Join(err, c.close())
-			}
-			r.control = append(r.control, c)
-			return true, nil
+		err := r.nodes.Await(ctx, "redis-server listens", func(ctx context.Context) (bool, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address) // go-redis would log each failure
+			return err == nil && conn.Close() == nil, err
 		})
 		if err != nil {
 			return err
 		}
+		r.control = append(r.control, newRedisClient(address, 1))
 	}
 	return nil
 }
 
 // checkSync makes sure that a node syncs each write.
-func (r *redis) checkSync(i int) error {
+func (r *redis) checkSync(ctx context.Context, i int) error {
 	for name, want := range map[string]string{"appendonly": "yes", "appendfsync": "always"} {
-		got, err := r.control[i].do("CONFIG", "GET", name)
+		got, err := r.control[i].ConfigGet(ctx, name).Result()
 		if err != nil {
 			return err
 		}
-		if len(got.elements) != 2 || string(got.elements[1].text) != want {
+		if got[name] != want {
 			return fmt.Errorf("redis n%d: %s is not %s", i+1, name, want)
 		}
 	}
@@ -201,13 +135,13 @@ func (r *redis) checkSync(i int) error {
 }
 
 // info reads a section of a node's own account as names and values.
-func (r *redis) info(i int, section string) (map[string]string, error) {
-	got, err := r.control[i].do("INFO", section)
+func (r *redis) info(ctx context.Context, i int, section string) (map[string]string, error) {
+	got, err := r.control[i].Info(ctx, section).Result()
 	if err != nil {
 		return nil, err
 	}
 	values := make(map[string]string)
-	for line := range strings.SplitSeq(string(got.text), "\r\n") {
+	for line := range strings.SplitSeq(got, "\r\n") {
 		if name, value, ok := strings.Cut(line, ":"); ok {
 			values[name] = value
 		}
@@ -216,8 +150,8 @@ func (r *redis) info(i int, section string) (map[string]string, error) {
 }
 
 // following reports whether both replicas have the primary's data and write their own append-only files.
-func (r *redis) following() (bool, error) {
-	primary, err := r.info(0, "replication")
+func (r *redis) following(ctx context.Context) (bool, error) {
+	primary, err := r.info(ctx, 0, "replication")
 	if err != nil {
 		return false, err
 	}
@@ -225,7 +159,7 @@ func (r *redis) following() (bool, error) {
 		return false, fmt.Errorf("the primary has %s replicas", primary["connected_slaves"])
 	}
 	for i := range r.control {
-		disk, err := r.info(i, "persistence")
+		disk, err := r.info(ctx, i, "persistence")
 		if err != nil {
 			return false, err
 		}
@@ -235,7 +169,7 @@ func (r *redis) following() (bool, error) {
 		if i == 0 {
 			continue
 		}
-		link, err := r.info(i, "replication")
+		link, err := r.info(ctx, i, "replication")
 		if err != nil {
 			return false, err
 		}
@@ -247,16 +181,16 @@ func (r *redis) following() (bool, error) {
 }
 
 // chooseWait takes WAITAOF where the server has it, and reads the version.
-func (r *redis) chooseWait() error {
-	known, err := r.control[0].do("COMMAND", "INFO", waitAOF.name)
+func (r *redis) chooseWait(ctx context.Context) error {
+	known, err := r.control[0].Do(ctx, "COMMAND", "INFO", waitAOF.name).Slice()
 	if err != nil {
 		return err
 	}
-	r.await = waitMemory
-	if len(known.elements) == 1 && len(known.elements[0].elements) > 0 {
-		r.await = waitAOF
+	r.wait = waitMemory
+	if len(known) == 1 && known[0] != nil {
+		r.wait = waitAOF
 	}
-	server, err := r.info(0, "server")
+	server, err := r.info(ctx, 0, "server")
 	if err != nil {
 		return err
 	}
@@ -268,42 +202,42 @@ func (r *redis) chooseWait() error {
 }
 
 func (r *redis) facts() facts {
-	how := "own RESP codec, a connection for each caller and no pipelining over callers: with -redis-client joined Redis does more"
+	how := "a connection per caller, no pipelining across callers (Redis is faster with -redis-client joined)"
 	if r.client == redisJoined {
-		how = fmt.Sprintf("own RESP codec, %d connections; calls that wait together share a round trip, and one %s", joinedConnections, r.await.name)
+		how = fmt.Sprintf("%d connections; concurrent calls share a round trip and one %s", joinedConnections, r.wait.name)
 	}
 	caveat := "reads are not linearizable"
-	if r.await.caveat != "" {
-		caveat = r.await.caveat + "; " + caveat
+	if r.wait.caveat != "" {
+		caveat = r.wait.caveat + "; " + caveat
 	}
 	return facts{
 		Caveat:   caveat,
 		Version:  r.version,
-		Writes:   r.await.promise,
+		Writes:   r.wait.promise,
 		Reads:    "GET at the primary: NOT linearizable, Redis has no such read",
-		Client:   how,
+		Client:   "go-redis " + moduleVersion(redisModule) + ", " + how,
 		Settings: `primary and 2 replicas, appendonly yes, appendfsync always, save ""`,
 	}
 }
 
 func (r *redis) target() bench.Target { return r.driven }
-func (r *redis) pids() []int          { return r.nodes.pids() }
-func (r *redis) alive() error         { return r.nodes.alive() }
+func (r *redis) pids() []int          { return r.nodes.Pids() }
+func (r *redis) alive() error         { return r.nodes.Err() }
 
 // verify waits until the replicas have applied all that the primary wrote, which is the same stream of commands.
 func (r *redis) verify(ctx context.Context) error {
-	return r.nodes.await(ctx, "Redis's replicas hold the same", func(context.Context) (bool, error) {
+	return r.nodes.Await(ctx, "Redis's replicas are identical", func(ctx context.Context) (bool, error) {
 		var offset, keys string
 		for i, c := range r.control {
-			link, err := r.info(i, "replication")
+			link, err := r.info(ctx, i, "replication")
 			if err != nil {
 				return false, err
 			}
-			size, err := c.do("DBSIZE")
+			size, err := c.DBSize(ctx).Result()
 			if err != nil {
 				return false, err
 			}
-			at, held := link["master_repl_offset"], strconv.FormatInt(size.number, 10)
+			at, held := link["master_repl_offset"], strconv.FormatInt(size, 10)
 			if i > 0 {
 				at = link["slave_repl_offset"]
 			}
@@ -319,12 +253,12 @@ func (r *redis) verify(ctx context.Context) error {
 
 func (r *redis) stop() error {
 	if r.driven != nil {
-		r.driven.close()
+		_ = r.driven.close()
 	}
 	for _, c := range r.control {
-		_ = c.close() // the nodes end next
+		_ = c.Close() // the nodes are stopped next
 	}
-	err := r.nodes.stop()
+	err := r.nodes.Stop()
 	r.driven, r.control, r.nodes = nil, nil, nil
 	return err
 }

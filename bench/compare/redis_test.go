@@ -32,7 +32,7 @@ func TestRedisClients(t *testing.T) {
 					t.Error(err)
 				}
 			}()
-			const callers, calls = 16, 20 // more callers than connections are kept
+			const callers, calls = 16, 20 // more callers than connections
 			var all sync.WaitGroup
 			for i := range callers {
 				all.Go(func() {
@@ -51,8 +51,8 @@ func TestRedisClients(t *testing.T) {
 			if err := r.verify(ctx); err != nil {
 				t.Error(err)
 			}
-			if size, err := r.control[2].do("DBSIZE"); err != nil || size.number != 2*callers*calls {
-				t.Errorf("a replica has %d keys, %v", size.number, err)
+			if size, err := r.control[2].DBSize(ctx).Result(); err != nil || size != 2*callers*calls {
+				t.Errorf("a replica has %d keys, %v", size, err)
 			}
 			if failed, err := r.target().Write(ctx, [][]byte{[]byte("list")}, [][]byte{nil}); failed != 0 || err != nil {
 				t.Errorf("an empty value: %d failed, %v", failed, err)
@@ -61,17 +61,17 @@ func TestRedisClients(t *testing.T) {
 			if err := syscall.Kill(r.pids()[0], syscall.SIGKILL); err != nil {
 				t.Fatal(err)
 			}
-			<-r.nodes[0].exited
+			<-r.nodes[0].Exited()
 			began := time.Now()
 			for range 2 { // the second call meets no connection
 				if failed, err := r.target().Write(ctx, [][]byte{[]byte("k"), []byte("l")}, [][]byte{nil, nil}); failed != 2 || err == nil {
 					t.Errorf("to a dead server: %d failed, %v", failed, err)
 				}
 			}
-			if took := time.Since(began); took > respTimeout {
+			if took := time.Since(began); took > redisTimeout {
 				t.Errorf("a dead server was waited for: %v", took)
 			}
-			if err := r.alive(); err == nil || !strings.Contains(err.Error(), "redis n1 has ended") {
+			if err := r.alive(); err == nil || !strings.Contains(err.Error(), "redis n1 has exited") {
 				t.Errorf("alive: %v", err)
 			}
 		})

@@ -3,226 +3,177 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"time"
 
-	"github.com/ostraka-db/ostraka/bench"
+	goredis "github.com/redis/go-redis/v9"
 )
 
-// perCaller gives each call a connection of its own while it lasts, so that there are as many as callers.
-type perCaller struct {
-	address string
-	await   *replicated
-	// idle holds connections that nobody uses; what does not fit is closed.
-	idle chan *respConn
+const (
+	redisModule = "github.com/redis/go-redis/v9"
+	// redisTimeout bounds one round trip.
+	redisTimeout = 10 * time.Second
+	// replicationWaitMillis is how long Redis waits for replicas before it reports fewer.
+	replicationWaitMillis = 5000
+)
+
+// newRedisClient returns a client with a pool of connections. It retries nothing: a failure is a result.
+func newRedisClient(address string, connections int) *goredis.Client {
+	return goredis.NewClient(&goredis.Options{Addr: address, Protocol: 2, PoolSize: connections, PipelinePoolSize: -1,
+		ReadTimeout: redisTimeout, MaxRetries: -1, DialerRetries: 1})
 }
 
-func newPerCaller(address string, await *replicated, callersMax int) *perCaller {
-	return &perCaller{address: address, await: await, idle: make(chan *respConn, callersMax)}
+// replicationWait is the command that follows writes in the same round trip, and returns once they are replicated.
+type replicationWait struct {
+	name    string
+	command []any
+	// promise describes the guarantee, and caveat briefly what it lacks; empty: nothing.
+	promise, caveat string
+	// confirms reports whether the reply gives the guarantee.
+	confirms func(*goredis.Cmd) bool
 }
 
-func (p *perCaller) Read(ctx context.Context, keys [][]byte) (int, error) {
-	return p.call(ctx, &redisCall{keys: keys})
+// waitAOF is for servers from 7.2 on.
+var waitAOF = &replicationWait{
+	name:    "WAITAOF",
+	command: []any{"WAITAOF", 1, 1, replicationWaitMillis},
+	promise: "SET and WAITAOF 1 1 in one round trip: in the append-only files of the primary and one replica, synced",
+	confirms: func(reply *goredis.Cmd) bool {
+		synced, err := reply.Int64Slice()
+		return err == nil && len(synced) == 2 && synced[0] >= 1 && synced[1] >= 1
+	},
 }
 
-func (p *perCaller) Write(ctx context.Context, keys, values [][]byte) (int, error) {
-	return p.call(ctx, &redisCall{keys: keys, values: values})
+// waitMemory is for older ones.
+var waitMemory = &replicationWait{
+	name:    "WAIT",
+	command: []any{"WAIT", 1, replicationWaitMillis},
+	promise: "SET and WAIT 1 in one round trip: synced at the primary, and received by one replica. WAIT does NOT wait " +
+		"for the replica's fsync: this server has no WAITAOF (7.2 and later do), so Redis promises less here",
+	caveat: "WAIT 1: synced only at the primary",
+	confirms: func(reply *goredis.Cmd) bool {
+		replicas, err := reply.Int64()
+		return err == nil && replicas >= 1
+	},
 }
 
-func (p *perCaller) call(ctx context.Context, call *redisCall) (int, error) {
-	conn, err := p.take(ctx)
-	if err != nil {
-		return len(call.keys), err
-	}
-	if err := roundTrip(conn, p.await, []*redisCall{call}); err != nil {
-		return len(call.keys), errors.Join(err, conn.close())
-	}
-	p.put(conn)
-	return call.failed, call.err
+var errNotReplicated = errors.New("redis: the write was not replicated")
+
+// redisCall is one caller's request and its outcome. Without values it is a read.
+type redisCall struct {
+	keys, values [][]byte
+	failed       int
+	err          error
+	done         chan struct{} // closed with the outcome, where calls are joined
 }
 
-func (p *perCaller) take(ctx context.Context) (*respConn, error) {
-	select {
-	case conn := <-p.idle:
-		return conn, nil
-	default:
-		return dialRESP(ctx, p.address)
-	}
-}
-
-func (p *perCaller) put(conn *respConn) {
-	select {
-	case p.idle <- conn:
-	default:
-		_ = conn.close()
-	}
-}
-
-// close is for the time after all calls.
-func (p *perCaller) close() {
-	for {
-		select {
-		case conn := <-p.idle:
-			_ = conn.close()
-		default:
-			return
-		}
-	}
+// redisTarget is a bench.Target. Either each call has a connection of the pool to itself, or calls that wait at the
+// same time are joined into one round trip with a single replicationWait, as clients with automatic pipelining do.
+type redisTarget struct {
+	client *goredis.Client
+	wait   *replicationWait
+	// queue is nil unless calls are joined. Closing it ends the senders.
+	queue   chan *redisCall
+	senders sync.WaitGroup
 }
 
 const (
-	// joinedConnections share all calls.
+	// joinedConnections share all joined calls.
 	joinedConnections = 4
-	// joinedCallsMax bounds the calls of a round trip, and those that wait; further callers wait for a place.
+	// joinedCallsMax bounds the calls of a round trip, and the queue; further callers block.
 	joinedCallsMax = 1024
 )
 
-// joined puts calls that wait at the same time into one round trip on one of a few connections, as clients with
-// automatic pipelining do. All writes of a round trip are followed by one wait for the replicas.
-type joined struct {
-	address string
-	await   *replicated
-	waiting chan *redisCall
-	// ended is closed by close; links are the goroutines, joined there.
-	ended chan struct{}
-	links sync.WaitGroup
+func newPerCaller(address string, wait *replicationWait, callersMax int) *redisTarget {
+	return &redisTarget{client: newRedisClient(address, callersMax), wait: wait}
 }
 
-func newJoined(address string, await *replicated) *joined {
-	j := &joined{address: address, await: await, waiting: make(chan *redisCall, joinedCallsMax), ended: make(chan struct{})}
+func newJoined(address string, wait *replicationWait) *redisTarget {
+	t := newPerCaller(address, wait, joinedConnections)
+	t.queue = make(chan *redisCall, joinedCallsMax)
 	for range joinedConnections {
-		j.links.Go(j.link)
+		t.senders.Go(t.sendQueued)
 	}
-	return j
+	return t
 }
 
-func (j *joined) Read(_ context.Context, keys [][]byte) (int, error) {
-	return j.call(&redisCall{keys: keys})
+// close must follow the last call.
+func (t *redisTarget) close() error {
+	if t.queue != nil {
+		close(t.queue)
+		t.senders.Wait()
+	}
+	return t.client.Close()
 }
 
-func (j *joined) Write(_ context.Context, keys, values [][]byte) (int, error) {
-	return j.call(&redisCall{keys: keys, values: values})
+func (t *redisTarget) Read(ctx context.Context, keys [][]byte) (int, error) {
+	return t.do(ctx, &redisCall{keys: keys})
 }
 
-// call needs no context: a round trip has a deadline.
-func (j *joined) call(call *redisCall) (int, error) {
-	call.done = make(chan struct{})
-	j.waiting <- call
-	<-call.done
+func (t *redisTarget) Write(ctx context.Context, keys, values [][]byte) (int, error) {
+	return t.do(ctx, &redisCall{keys: keys, values: values})
+}
+
+func (t *redisTarget) do(ctx context.Context, call *redisCall) (int, error) {
+	if t.queue == nil {
+		t.roundTrip(ctx, call)
+	} else {
+		call.done = make(chan struct{})
+		t.queue <- call
+		<-call.done // within redisTimeout
+	}
 	return call.failed, call.err
 }
 
-// link owns a connection and makes round trips with what waits.
-func (j *joined) link() {
-	var conn *respConn
+func (t *redisTarget) sendQueued() {
 	var calls []*redisCall
-	for {
-		select {
-		case call := <-j.waiting:
-			calls = append(calls[:0], call)
-		case <-j.ended:
-			if conn != nil {
-				_ = conn.close()
-			}
-			return
-		}
+	for first := range t.queue {
+		calls = append(calls[:0], first)
 		for more := true; more && len(calls) < joinedCallsMax; {
 			select {
-			case call := <-j.waiting:
-				calls = append(calls, call)
+			case call, open := <-t.queue:
+				if more = open; open {
+					calls = append(calls, call)
+				}
 			default:
 				more = false
 			}
 		}
-		if err := j.try(&conn, calls); err != nil {
-			for _, call := range calls {
-				call.failed, call.err = len(call.keys), err
-			}
-		}
+		t.roundTrip(context.Background(), calls...)
 		for _, call := range calls {
 			close(call.done)
 		}
 	}
 }
 
-// try makes the round trip, over a new connection if there is none or it has failed.
-func (j *joined) try(conn **respConn, calls []*redisCall) (err error) {
-	if *conn == nil {
-		if *conn, err = dialRESP(context.Background(), j.address); err != nil {
-			*conn = nil
-			return err
-		}
-	}
-	if err := roundTrip(*conn, j.await, calls); err != nil {
-		err = errors.Join(err, (*conn).close())
-		*conn = nil
-		return err
-	}
-	return nil
-}
-
-// close is for the time after all calls.
-func (j *joined) close() {
-	close(j.ended)
-	j.links.Wait()
-}
-
-// redisCall is what one caller asks. Nil values: it reads.
-type redisCall struct {
-	keys, values [][]byte
-	failed       int
-	err          error
-	done         chan struct{} // of joined: closed with the answer
-}
-
-// roundTrip sends calls together and reads their answers. Writes count as done if the wait for the replicas behind all of
-// them says so. An error is the connection's: no call has an answer then.
-func roundTrip(conn *respConn, await *replicated, calls []*redisCall) error {
-	wrote := false
+// roundTrip sends calls in one pipeline and sets their outcomes. Writes count only if the wait behind them confirms it.
+func (t *redisTarget) roundTrip(ctx context.Context, calls ...*redisCall) {
+	pipeline, writes := t.client.Pipeline(), false
 	for _, call := range calls {
 		for i, key := range call.keys {
 			if call.values == nil {
-				conn.add("GET", key)
+				pipeline.Get(ctx, string(key))
 			} else {
-				conn.add("SET", key, call.values[i])
-				wrote = true
+				pipeline.Set(ctx, string(key), call.values[i], 0)
+				writes = true
 			}
 		}
 	}
-	if wrote {
-		conn.add(await.name, await.arguments...)
+	var wait *goredis.Cmd
+	if writes {
+		wait = pipeline.Do(ctx, t.wait.command...)
 	}
-	if err := conn.flush(); err != nil {
-		return err
-	}
+	replies, _ := pipeline.Exec(ctx) // each reply has its own error, that of the connection too
 	for _, call := range calls {
-		for range call.keys {
-			r, err := conn.reply()
-			if err != nil {
-				return err
-			}
-			if err := r.err(); err != nil {
+		for _, reply := range replies[:len(call.keys)] {
+			if err := reply.Err(); err != nil && !errors.Is(err, goredis.Nil) {
 				call.failed, call.err = call.failed+1, err
 			}
 		}
-	}
-	if !wrote {
-		return nil
-	}
-	r, err := conn.reply()
-	if err != nil {
-		return err
-	}
-	if err := await.check(r); err != nil {
-		for _, call := range calls {
-			if call.values != nil {
-				call.failed, call.err = len(call.keys), err
-			}
+		replies = replies[len(call.keys):]
+		if call.values != nil && !t.wait.confirms(wait) {
+			call.failed, call.err = len(call.keys), fmt.Errorf("%w: %s", errNotReplicated, wait)
 		}
 	}
-	return nil
 }
-
-var (
-	_ bench.Target = (*perCaller)(nil)
-	_ bench.Target = (*joined)(nil)
-)

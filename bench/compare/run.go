@@ -136,7 +136,7 @@ func (c *comparison) start(ctx context.Context, name string) error {
 	defer cancel()
 	err := s.start(started, dir)
 	if errors.Is(err, errMissing) {
-		c.say("%s: %v; going on without it", name, err)
+		c.say("%s: %v; skipping it", name, err)
 		c.report.Missing = append(c.report.Missing, missing{name, err.Error()})
 		return nil
 	}
@@ -203,7 +203,7 @@ func (c *comparison) measureAll(ctx context.Context) error {
 	for i, t := range turns {
 		m, err := c.measure(ctx, t)
 		for try := 1; err == nil && m.CPU.Others > c.opts.noiseMax && try < triesMax && repeats > 0; try++ {
-			c.say("%s at %d callers, %s: others used %.1f cores meanwhile, once more", t.Workload, t.Callers, title(t.system), m.CPU.Others)
+			c.say("%s at %d callers, %s: other processes used %.1f cores; repeating", t.Workload, t.Callers, title(t.system), m.CPU.Others)
 			repeats--
 			c.report.Repeated++
 			var again measurement
@@ -225,7 +225,7 @@ func (c *comparison) measureAll(ctx context.Context) error {
 		err := r.verify(verified)
 		cancel()
 		if err != nil {
-			return fmt.Errorf("%s: its nodes do not hold the same after the load: %w", r.name, err)
+			return fmt.Errorf("%s: its nodes differ after the load: %w", r.name, err)
 		}
 	}
 	c.report.Verified = true
@@ -236,7 +236,7 @@ func failures(n int64, example string) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", %d FAILED, one of them so: %s", n, firstLine(example))
+	return fmt.Sprintf(", %d FAILED, for example: %s", n, firstLine(example))
 }
 
 // measure is one turn.

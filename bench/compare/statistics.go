@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
 // cell is a combination that is measured for every system.
@@ -25,38 +26,24 @@ type measurement struct {
 	Quiet bool `json:"quiet_before"`
 }
 
-// spread is the median of some numbers, and the least and most of them.
-type spread struct {
-	Median float64 `json:"median"`
-	Min    float64 `json:"min"`
-	Max    float64 `json:"max"`
-}
-
-// spreadOf is for at least one number. The median of an even number of them is the mean of the middle two.
-func spreadOf(values []float64) spread {
-	sorted := slices.Sorted(slices.Values(values))
-	n := len(sorted)
-	return spread{Median: (sorted[(n-1)/2] + sorted[n/2]) / 2, Min: sorted[0], Max: sorted[n-1]}
-}
-
 // summary is a system in a cell over all rounds. Latencies are in milliseconds.
 type summary struct {
 	cell
-	System       string `json:"system"`
-	Rounds       int    `json:"rounds"`
-	OpsPerSecond spread `json:"ops_per_second"`
-	P50          spread `json:"p50_ms"`
-	P99          spread `json:"p99_ms"`
-	P999         spread `json:"p999_ms"`
-	Errors       int64  `json:"errors"`
+	System       string       `json:"system"`
+	Rounds       int          `json:"rounds"`
+	OpsPerSecond stats.Spread `json:"ops_per_second"`
+	P50          stats.Spread `json:"p50_ms"`
+	P99          stats.Spread `json:"p99_ms"`
+	P999         stats.Spread `json:"p999_ms"`
+	Errors       int64        `json:"errors"`
 	// Error is an example.
 	Error string `json:"error,omitempty"`
 	// ServerMicros and ClientMicros are CPU time for each operation: of all three nodes together, and of the harness.
 	// Nothing was done: 0.
-	ServerMicros spread `json:"server_cpu_us_per_op"`
-	ClientMicros spread `json:"client_cpu_us_per_op"`
+	ServerMicros stats.Spread `json:"server_cpu_us_per_op"`
+	ClientMicros stats.Spread `json:"client_cpu_us_per_op"`
 	// Noise is what idle systems and everything else on the machine used, in cores.
-	Noise spread `json:"noise_cores"`
+	Noise stats.Spread `json:"noise_cores"`
 }
 
 // summarize makes a summary for each cell and system that was measured, in the order given.
@@ -84,12 +71,8 @@ func only(all []measurement, at cell, system string) []measurement {
 
 // summaryOf is for the rounds of one system in one cell, at least one.
 func summaryOf(of []measurement) summary {
-	over := func(value func(measurement) float64) spread {
-		values := make([]float64, len(of))
-		for i, m := range of {
-			values[i] = value(m)
-		}
-		return spreadOf(values)
+	over := func(value func(measurement) float64) stats.Spread {
+		return stats.Summarize(stats.Column(of, value))
 	}
 	s := summary{
 		cell: of[0].cell, System: of[0].System, Rounds: len(of),
@@ -171,5 +154,5 @@ func divide(ours, theirs []measurement, value func(measurement) float64) quotien
 	if len(within) == 0 || slices.Min(below) <= 0 {
 		return quotient{}
 	}
-	return quotient{OfMedians: spreadOf(above).Median / spreadOf(below).Median, Min: slices.Min(within), Max: slices.Max(within), Valid: true}
+	return quotient{OfMedians: stats.Median(above) / stats.Median(below), Min: slices.Min(within), Max: slices.Max(within), Valid: true}
 }

@@ -6,26 +6,8 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
-
-func TestSpread(t *testing.T) {
-	for _, c := range []struct {
-		values []float64
-		want   spread
-	}{
-		{[]float64{7}, spread{7, 7, 7}},
-		{[]float64{9, 1, 4}, spread{4, 1, 9}},
-		{[]float64{8, 2, 100, 4}, spread{6, 2, 100}}, // the mean of the middle two
-	} {
-		before := append([]float64{}, c.values...)
-		if got := spreadOf(c.values); got != c.want {
-			t.Errorf("%v: %v, want %v", c.values, got, c.want)
-		}
-		if !reflect.DeepEqual(before, c.values) {
-			t.Errorf("%v was put in order", before)
-		}
-	}
-}
 
 // measured makes a measurement of one round.
 func measured(system, workload string, callers, round int, ops float64, p99Micros int64) measurement {
@@ -50,14 +32,14 @@ func TestSummaries(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	s := got[0]
-	if s.Rounds != 3 || s.OpsPerSecond != (spread{2000, 1000, 4000}) || s.P99 != (spread{20, 10, 30}) || s.P50 != (spread{10, 5, 15}) || s.P999 != (spread{40, 20, 60}) {
+	if s.Rounds != 3 || s.OpsPerSecond != (stats.Spread{Median: 2000, Min: 1000, Max: 4000}) || s.P99 != (stats.Spread{Median: 20, Min: 10, Max: 30}) || s.P50 != (stats.Spread{Median: 10, Min: 5, Max: 15}) || s.P999 != (stats.Spread{Median: 40, Min: 20, Max: 60}) {
 		t.Errorf("figures %+v", s)
 	}
 	if s.Errors != 3 || s.Error != "no" {
 		t.Errorf("errors %d, %q", s.Errors, s.Error)
 	}
 	// One core for 2000 operations in a second is 500 µs for each.
-	if s.ServerMicros != (spread{500, 250, 1000}) || s.ClientMicros.Median != 250 || math.Abs(s.Noise.Median-0.03) > 1e-9 {
+	if s.ServerMicros != (stats.Spread{Median: 500, Min: 250, Max: 1000}) || s.ClientMicros.Median != 250 || math.Abs(s.Noise.Median-0.03) > 1e-9 {
 		t.Errorf("CPU %+v, %+v, noise %+v", s.ServerMicros, s.ClientMicros, s.Noise)
 	}
 	if perOp(1, 0) != 0 {

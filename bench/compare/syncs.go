@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
 // syncCount tells how often a system's nodes synced while one caller wrote key after key. It is seen from outside and
@@ -75,14 +77,14 @@ func countSyncs(ctx context.Context, s system, opts *options, dir string) (syncC
 	if err := write(); err != nil { // the connection is there from here on, so that what follows is writes alone
 		return syncCount{}, err
 	}
-	var traces children
-	defer func() { _ = traces.stop() }()
+	var traces proc.Group
+	defer func() { _ = traces.Stop() }()
 	pids := s.pids()
 	outputs := make([]string, len(pids))
 	for i, pid := range pids {
 		outputs[i] = filepath.Join(dir, fmt.Sprintf("syncs-%d", i+1))
-		c, err := startChild("strace", dir, filepath.Join(dir, "strace.log"), strace,
-			"-f", "-e", "trace="+syncCalls, "-e", "signal=none", "-o", outputs[i], "-p", strconv.Itoa(pid))
+		c, err := proc.Start(proc.Spec{Name: "strace", Dir: dir, LogPath: filepath.Join(dir, "strace.log"), Line: []string{
+			strace, "-f", "-e", "trace=" + syncCalls, "-e", "signal=none", "-o", outputs[i], "-p", strconv.Itoa(pid)}})
 		if err != nil {
 			return syncCount{}, err
 		}
@@ -90,7 +92,7 @@ func countSyncs(ctx context.Context, s system, opts *options, dir string) (syncC
 	}
 	attached, cancel := context.WithTimeout(ctx, straceMax)
 	defer cancel()
-	err = traces.await(attached, "strace attaches", func(context.Context) (bool, error) { return traced(pids) })
+	err = traces.Await(attached, "strace attaches", func(context.Context) (bool, error) { return traced(pids) })
 	if err != nil {
 		if ctx.Err() != nil {
 			return syncCount{}, err
@@ -102,7 +104,7 @@ func countSyncs(ctx context.Context, s system, opts *options, dir string) (syncC
 			return syncCount{}, err
 		}
 	}
-	if err := traces.stop(); err != nil { // what it has seen is in its file then
+	if err := traces.Stop(); err != nil { // what it has seen is in its file then
 		return syncCount{}, err
 	}
 	count := syncCount{Counted: true, Writes: syncWrites}

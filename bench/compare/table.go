@@ -35,7 +35,7 @@ func writeConditions(b *strings.Builder, r *report) {
 		fmt.Fprintf(b, "; harness at %s", m.Commit)
 	}
 	fmt.Fprintf(b, "\n%d nodes of each and one client process share the machine; keys of %d bytes out of %d, values of %d bytes, seed %d; closed loop\n"+
-		"%d rounds of %gs after %gs not counted, alternating, one system under load at a time, the others idle\n",
+		"%d rounds of %gs after a warm-up of %gs, alternating, one system under load at a time, the others idle\n",
 		s.Nodes, s.KeySize, s.Keys, s.ValueSize, s.Seed, s.Rounds, s.DurationSeconds, s.WarmUpSeconds)
 	for _, sys := range r.Systems {
 		fmt.Fprintf(b, "\n%s %s\n", title(sys.Name), sys.Version)
@@ -51,14 +51,14 @@ func writeConditions(b *strings.Builder, r *report) {
 		fmt.Fprintf(b, "\nWITHOUT %s: %s\n", title(gone.Name), gone.Why)
 	}
 	if r.Repeated > 0 {
-		fmt.Fprintf(b, "\n%d measurements were made again because others on the machine used more than %g cores meanwhile; the least disturbed counts.\n",
+		fmt.Fprintf(b, "\n%d measurements were repeated because other processes used more than %g cores; the least disturbed counts.\n",
 			r.Repeated, s.NoiseMaxCores)
 	}
 	switch {
 	case !r.Complete:
 		fmt.Fprintf(b, "\nINCOMPLETE: the run ended early, after %d measurements\n", len(r.Measurements))
 	case r.Verified:
-		fmt.Fprint(b, "\nAfter the load all nodes of each system held the same: etcd and Ostraka by checksum, Redis by offset and number of keys.\n")
+		fmt.Fprint(b, "\nAfter the load each system's nodes had identical data: etcd and Ostraka by checksum, Redis by offset and number of keys.\n")
 	}
 }
 
@@ -80,7 +80,7 @@ func writeFigures(b *strings.Builder, r *report, workload string) {
 	if len(rows) == 1 {
 		return
 	}
-	fmt.Fprintf(b, "\n%s, medians over the rounds (range: least–most)\n\n", workload)
+	fmt.Fprintf(b, "\n%s, medians over the rounds (range: min–max)\n\n", workload)
 	writeTable(b, rows)
 }
 
@@ -90,7 +90,7 @@ func writeRatios(b *strings.Builder, r *report) {
 		rows = append(rows, []string{q.Workload, fmt.Sprint(q.Callers), title(q.Peer),
 			q.OpsPerSecond.String(), q.OpsPerSecond.within(), q.P99.String(), q.P99.within()})
 	}
-	fmt.Fprint(b, "\nratios of the medians (in rounds: least–most within a round); more ops/s and less p99 are better\n\n")
+	fmt.Fprint(b, "\nratios of the medians (in rounds: min–max within a round); higher ops/s and lower p99 are better\n\n")
 	writeTable(b, rows)
 }
 

@@ -114,11 +114,3 @@ func TestPlot(t *testing.T) {
 		t.Error("a number in it is none")
 	}
 }
-
-func TestWhereAnAxisEnds(t *testing.T) {
-	for value, want := range map[float64]float64{0: 1, 1: 1, 1.01: 1.5, 21_000: 25_000, 0.07: 0.08, 81: 100, 9.9: 10} {
-		if got := niceCeiling(value); got != want {
-			t.Errorf("%g: %g, want %g", value, got, want)
-		}
-	}
-}

@@ -1,6 +1,6 @@
 // Command expiry is short for `go run ./bench/measure expiry`.
 package main
 
-import "github.com/ostraka-db/ostraka/bench/internal/measure/expiry"
+import "github.com/ostraka-db/ostraka/bench/internal/measure"
 
-func main() { expiry.Main() }
+func main() { measure.Main("expiry") }

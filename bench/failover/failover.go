@@ -13,10 +13,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"sync"
 	"time"
+
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
 // Cluster is what is measured. Its methods are called by one goroutine, except for Write.
@@ -67,7 +67,7 @@ func Once(ctx context.Context, c Cluster, gently bool) (Sample, error) {
 	}
 	sample, err := end(ctx, c, node, gently)
 	if err != nil {
-		return Sample{}, fmt.Errorf("after the end of %s: %w", node, err)
+		return Sample{}, fmt.Errorf("after stopping %s: %w", node, err)
 	}
 	return sample, c.Restart(ctx, node)
 }
@@ -234,14 +234,7 @@ func Summarize(samples []Sample) Summary {
 		s.Failed += sample.Failed
 		gaps = append(gaps, sample.Gap)
 	}
-	slices.Sort(gaps)
-	at := func(share float64) float64 {
-		if len(gaps) == 0 {
-			return 0
-		}
-		rank := max(1, int(math.Ceil(share*float64(len(gaps)))))
-		return float64(gaps[rank-1].Microseconds()) / 1000
-	}
-	s.GapMS = Percentiles{at(0.5), at(0.9), at(0.99), at(1)}
+	at := func(percent float64) float64 { return float64(stats.Percentile(gaps, percent).Microseconds()) / 1000 }
+	s.GapMS = Percentiles{at(50), at(90), at(99), at(100)}
 	return s
 }

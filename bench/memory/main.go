@@ -1,6 +1,6 @@
 // Command memory is short for `go run ./bench/measure memory`.
 package main
 
-import "github.com/ostraka-db/ostraka/bench/internal/measure/memory"
+import "github.com/ostraka-db/ostraka/bench/internal/measure"
 
-func main() { memory.Main() }
+func main() { measure.Main("memory") }

@@ -1,6 +1,6 @@
 // Command overload is short for `go run ./bench/measure overload`.
 package main
 
-import "github.com/ostraka-db/ostraka/bench/internal/measure/overload"
+import "github.com/ostraka-db/ostraka/bench/internal/measure"
 
-func main() { overload.Main() }
+func main() { measure.Main("overload") }

@@ -1,6 +1,6 @@
 // Command single is short for `go run ./bench/measure single`.
 package main
 
-import "github.com/ostraka-db/ostraka/bench/internal/measure/single"
+import "github.com/ostraka-db/ostraka/bench/internal/measure"
 
-func main() { single.Main() }
+func main() { measure.Main("single") }

@@ -1,6 +1,6 @@
 // Command sweep is short for `go run ./bench/measure sweep`.
 package main
 
-import "github.com/ostraka-db/ostraka/bench/internal/measure/sweep"
+import "github.com/ostraka-db/ostraka/bench/internal/measure"
 
-func main() { sweep.Main() }
+func main() { measure.Main("sweep") }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"text/tabwriter"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
 	"github.com/ostraka-db/ostraka/bench/failover"
 )
 
@@ -52,7 +50,7 @@ func (a *app) benchFailoverCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []string) (failed error) {
+func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []string) error {
 	switch {
 	case f.kills < 1:
 		return usagef("--kills must be at least 1")
@@ -67,23 +65,11 @@ func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []s
 	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "ostraka-failover-")
-	if err != nil {
-		return err
-	}
-	defer func() { failed = errors.Join(failed, os.RemoveAll(dir)) }()
-	started, cancel := context.WithTimeout(ctx, devReadyWithin)
-	defer cancel()
-	c, err := cluster.Start(started, cluster.Options{Binary: self, Dir: dir, Nodes: f.nodes, Shards: f.shards, ServerArgs: serverArgs})
-	if err != nil {
-		return err
-	}
-	defer func() { failed = errors.Join(failed, c.Close()) }()
-	o, err := failover.ForOstraka(started, c)
-	if err != nil {
-		return err
-	}
-	defer o.Close()
+	opts := failover.OstrakaOptions{Binary: self, Nodes: f.nodes, Shards: f.shards, ServerArgs: serverArgs}
+	return failover.WithOstraka(ctx, opts, func(o *failover.Ostraka) error { return a.measureFailovers(ctx, f, o) })
+}
+
+func (a *app) measureFailovers(ctx context.Context, f failoverFlags, o *failover.Ostraka) error {
 	var samples []failover.Sample
 	for i := range f.kills {
 		s, err := failover.Once(ctx, o, f.gently)

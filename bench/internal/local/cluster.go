@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -19,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -59,6 +59,25 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+// startMax bounds how long With waits for its cluster.
+const startMax = time.Minute
+
+// With runs use on a new cluster in a temporary directory, which takes the place of opts.Dir, and removes both.
+func With(ctx context.Context, opts Options, use func(*Cluster) error) (err error) {
+	if opts.Dir, err = os.MkdirTemp("", "ostraka-bench-"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(opts.Dir)) }()
+	starting, cancel := context.WithTimeout(ctx, startMax)
+	defer cancel()
+	c, err := Start(starting, opts)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	return use(c)
 }
 
 // Blank runs the processes without making them a cluster.
@@ -228,7 +247,7 @@ func AwaitStatus(ctx context.Context, admin *client.Admin, wanted func(*client.S
 		lastErr = err
 		select {
 		case <-ctx.Done():
-			return last, fmt.Errorf("the cluster's status did not become as wanted: %w (last answer: %s)", errors.Join(ctx.Err(), lastErr), describe(last))
+			return last, fmt.Errorf("the cluster did not reach the expected state: %w (last status: %s)", errors.Join(ctx.Err(), lastErr), describe(last))
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
@@ -251,6 +270,9 @@ func describe(s *client.Status) string {
 	}
 	return b.String()
 }
+
+// Dir is where the nodes have their data and logs.
+func (c *Cluster) Dir() string { return c.opts.Dir }
 
 // Nodes returns the processes in the order of their names.
 func (c *Cluster) Nodes() []*Process { return c.nodes }
@@ -301,23 +323,7 @@ func (c *Cluster) Close() error {
 func (c *Cluster) Logs(bytesMax int64) string {
 	var b strings.Builder
 	for _, p := range c.nodes {
-		fmt.Fprintf(&b, "--- %s (%s)\n%s\n", p.ID, p.Address, tail(p.LogPath, bytesMax))
+		fmt.Fprintf(&b, "--- %s (%s)\n%s\n", p.ID, p.Address, proc.Tail(p.LogPath, bytesMax))
 	}
 	return b.String()
-}
-
-func tail(path string, bytesMax int64) string {
-	f, err := os.Open(path)
-	if err != nil {
-		return err.Error()
-	}
-	defer f.Close()
-	if size, err := f.Seek(0, io.SeekEnd); err == nil {
-		f.Seek(max(0, size-bytesMax), io.SeekStart)
-	}
-	data, err := io.ReadAll(f)
-	if err != nil {
-		return err.Error()
-	}
-	return string(data)
 }

@@ -12,14 +12,13 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"os"
-	"os/signal"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench"
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -35,62 +34,53 @@ type options struct {
 	wait    time.Duration
 }
 
-// Main runs the measurement.
-func Main() {
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
 	log.SetFlags(log.Ltime)
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys that expire in the same second")
-	flag.Float64Var(&o.rate, "rate", 2000, "reads and writes a second of other keys, half of each")
-	flag.IntVar(&o.clients, "clients", 64, "callers")
+	flag.Float64Var(&o.rate, "rate", 2000, "calls per second on other keys, half reads and half writes")
+	flag.IntVar(&o.clients, "clients", 64, "concurrent callers")
 	flag.DurationVar(&o.window, "window", 5*time.Second, "how long to measure before the keys expire, and after")
-	flag.DurationVar(&o.life, "life", 35*time.Second, "from the first of the keys to when they expire: writing them, and the window before, must fit in")
+	flag.DurationVar(&o.life, "life", 35*time.Second, "time from the first write to the expiry; the writes and one -window must fit in")
 	flag.IntVar(&o.shards, "shards", 0, "shards; 0: the default")
-	flag.IntVar(&o.rounds, "rounds", 7, "how often all that is done")
-	flag.DurationVar(&o.wait, "wait", 5*time.Minute, "how long the last round waits for the keys to go; 0: not at all")
-	flag.Parse()
+	flag.IntVar(&o.rounds, "rounds", 7, "number of rounds")
+	flag.DurationVar(&o.wait, "wait", 5*time.Minute, "how long the last round waits for the keys to be removed; 0: it does not")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
 	if o.rounds < 1 {
-		log.Fatal("-rounds must be at least 1")
+		return errors.New("-rounds must be at least 1")
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	if err := run(ctx, o); err != nil {
-		log.Fatal(err)
-	}
+	return run(ctx, o)
 }
 
 // round is the load before the keys expire, and right after.
-type round struct{ calm, stormy bench.Latency }
+type round struct{ before, during bench.Latency }
 
-func (r round) ratio() float64 { return float64(r.stormy.P99) / float64(max(r.calm.P99, 1)) }
+func (r round) ratio() float64 { return float64(r.during.P99) / float64(max(r.before.P99, 1)) }
 
 func run(ctx context.Context, o options) error {
 	rounds := make([]round, o.rounds)
 	for i := range rounds {
-		if err := rounds[i].measure(ctx, o, i == o.rounds-1); err != nil {
+		err := local.With(ctx, local.Options{Binary: o.binary, HTTP: true, Shards: o.shards}, func(c *local.Cluster) error {
+			return rounds[i].measure(ctx, o, c, i == o.rounds-1)
+		})
+		if err != nil {
 			return err
 		}
 	}
-	fmt.Printf("\n%.0f calls a second; ms\n\n| p50 before | while they expire | p99 before | while they expire | |\n| --- | --- | --- | --- | --- |\n", o.rate)
+	fmt.Printf("\n%.0f calls per second; latency in ms\n\n| p50 before | while they expire | p99 before | while they expire | |\n| --- | --- | --- | --- | --- |\n", o.rate)
 	ms := func(µs int64) float64 { return float64(µs) / 1000 }
 	for _, r := range rounds {
-		fmt.Printf("| %.2f | %.2f | %.2f | %.2f | %.2f × |\n", ms(r.calm.P50), ms(r.stormy.P50), ms(r.calm.P99), ms(r.stormy.P99), r.ratio())
+		fmt.Printf("| %.2f | %.2f | %.2f | %.2f | %.2f × |\n", ms(r.before.P50), ms(r.during.P50), ms(r.before.P99), ms(r.during.P99), r.ratio())
 	}
-	fmt.Printf("\np99 is %.2f times what it was, in the median\n", bench.Median(rounds, round.ratio))
+	fmt.Printf("\nmedian ratio of p99 during and before expiry: %.2f\n", stats.MedianOf(rounds, round.ratio))
 	return nil
 }
 
-func (r *round) measure(ctx context.Context, o options, last bool) (failed error) {
-	dir, err := os.MkdirTemp("", "ostraka-expiry-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	c, err := cluster.Start(ctx, cluster.Options{Binary: o.binary, Dir: dir, HTTP: true, Shards: o.shards})
-	if err != nil {
-		return err
-	}
-	defer func() { failed = errors.Join(failed, c.Close()) }()
+func (r *round) measure(ctx context.Context, o options, c *local.Cluster, last bool) error {
 	cl, err := client.New(ctx, c.Endpoints())
 	if err != nil {
 		return err
@@ -110,7 +100,7 @@ func (r *round) measure(ctx context.Context, o options, last bool) (failed error
 	}
 	log.Printf("%d keys are written, %s before they expire", o.keys, time.Until(due).Round(time.Second))
 	load.Preload = false
-	before, err := expiring(ctx, c)
+	atStart, err := expiring(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -118,26 +108,26 @@ func (r *round) measure(ctx context.Context, o options, last bool) (failed error
 		return err
 	}
 	load.Duration = o.window
-	calm, err := bench.Run(ctx, load, target)
+	before, err := bench.Run(ctx, load, target)
 	if err != nil {
 		return err
 	}
 	load.WarmUp = 0
-	stormy, err := bench.Run(ctx, load, target)
+	during, err := bench.Run(ctx, load, target)
 	if err != nil {
 		return err
 	}
-	if calm.Errors+stormy.Errors > 0 {
-		return fmt.Errorf("%d calls failed before the keys expired, %d after", calm.Errors, stormy.Errors)
+	if before.Errors+during.Errors > 0 {
+		return fmt.Errorf("%d calls failed before the keys expired, %d after", before.Errors, during.Errors)
 	}
-	r.calm, r.stormy = calm.Latency, stormy.Latency
+	r.before, r.during = before.Latency, during.Latency
 	if !last || o.wait == 0 {
 		return nil
 	}
-	log.Print("waiting for the keys to go")
+	log.Print("waiting for the expired keys to be removed")
 	ctx, cancel := context.WithTimeout(ctx, o.wait)
 	defer cancel()
-	return awaitGone(ctx, c, due, before)
+	return awaitGone(ctx, c, due, atStart)
 }
 
 // fill writes keys that all expire at the same time.
@@ -173,7 +163,7 @@ func fill(ctx context.Context, cl *client.Client, keys int, due time.Time) error
 
 func until(ctx context.Context, t time.Time) error {
 	if time.Until(t) < 0 {
-		return errors.New("writing the keys took too long: give more -life, or fewer -keys")
+		return errors.New("writing the keys took too long: raise -life, or lower -keys")
 	}
 	select {
 	case <-time.After(time.Until(t)):
@@ -186,7 +176,7 @@ func until(ctx context.Context, t time.Time) error {
 // figures are those of all nodes together.
 type figures struct{ expiring, removed, seconds float64 }
 
-func expiring(ctx context.Context, c *cluster.Cluster) (sum figures, err error) {
+func expiring(ctx context.Context, c *local.Cluster) (sum figures, err error) {
 	for _, p := range c.Nodes() {
 		err := p.Metrics(ctx, func(name, _ string, value float64) {
 			switch name {
@@ -206,15 +196,15 @@ func expiring(ctx context.Context, c *cluster.Cluster) (sum figures, err error) 
 }
 
 // awaitGone waits until no key with an expiry time is left, and says when that was.
-func awaitGone(ctx context.Context, c *cluster.Cluster, due time.Time, before figures) error {
+func awaitGone(ctx context.Context, c *local.Cluster, due time.Time, before figures) error {
 	for ; ; time.Sleep(time.Second) {
 		now, err := expiring(ctx, c)
 		if err != nil {
-			return fmt.Errorf("waiting for the expired keys to go: %w", err)
+			return fmt.Errorf("waiting for the expired keys to be removed: %w", err)
 		}
 		if now.expiring == 0 {
 			removed, took := now.removed-before.removed, now.seconds-before.seconds
-			fmt.Printf("all were gone %.0f s after they had expired; removing %.0f took leaders %.2f s, %.2f µs a key\n", time.Since(due).Seconds(),
+			fmt.Printf("all keys were removed %.0f s after they expired; removing %.0f took leaders %.2f s, %.2f µs a key\n", time.Since(due).Seconds(),
 				removed, took, 1e6*took/removed)
 			return nil
 		}

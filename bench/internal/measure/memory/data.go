@@ -3,11 +3,7 @@ package memory
 import (
 	"bufio"
 	"encoding/binary"
-	"fmt"
 	"io"
-	"os"
-	"strconv"
-	"strings"
 
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -34,21 +30,6 @@ func fillValue(value []byte, i int) {
 		binary.LittleEndian.PutUint64(word[:], x)
 		value = value[copy(value, word[:]):]
 	}
-}
-
-// residentBytes reads a process's resident memory from /proc.
-func residentBytes(pid int) (float64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(status)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			kib, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(rest), "kB")), 64)
-			return kib * 1024, err
-		}
-	}
-	return 0, fmt.Errorf("no VmRSS of process %d", pid)
 }
 
 // A snapshot here is only what the builder needs: for each slot a header, then its items.

@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -64,12 +66,12 @@ type churnFigure struct {
 }
 
 // residentAtStart is this program's own code and tables, which are no part of a store.
-var residentAtStart, _ = residentBytes(os.Getpid())
+var residentAtStart, _ = proc.ResidentBytes(os.Getpid())
 
 // residentGrowth is by how many bytes the whole process has grown, after a collection.
 func residentGrowth() (float64, error) {
 	debug.FreeOSMemory()
-	now, err := residentBytes(os.Getpid())
+	now, err := proc.ResidentBytes(os.Getpid())
 	return now - residentAtStart, err
 }
 
@@ -151,7 +153,7 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 	var scans []float64
 	for turn := range byte(turns) {
 		scans = append(scans, scanPrefixes(s, turn<<4, (turn+1)<<4))
-		f.ScanMillion = median(scans)
+		f.ScanMillion = stats.Median(scans)
 		for i, kind := range kinds {
 			took[i] = append(took[i], timed(groups, func(int) {
 				for j := range places {
@@ -162,7 +164,7 @@ func (f *storeFigure) operations(s *store.Store, o options) error {
 					kind.do(p)
 				}
 			}))
-			*kind.ns = median(took[i]) / store.WarmMax
+			*kind.ns = stats.Median(took[i]) / store.WarmMax
 		}
 	}
 	return unmap()
@@ -261,11 +263,7 @@ func writeNoise(path string, bytes int64) error {
 }
 
 func percentile999(latencies []time.Duration) float64 {
-	if len(latencies) == 0 {
-		return 0
-	}
-	slices.Sort(latencies)
-	return float64(latencies[len(latencies)*999/1000].Nanoseconds()) / 1e3
+	return float64(stats.Percentile(latencies, 99.9).Nanoseconds()) / 1e3
 }
 
 // pace spreads writes over time.

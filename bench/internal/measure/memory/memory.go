@@ -15,13 +15,15 @@ package memory
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
+
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
 type options struct {
@@ -37,38 +39,32 @@ type options struct {
 	dir        string
 }
 
-// Main runs the measurement.
-func Main() {
-	log.SetFlags(0)
-	log.SetPrefix("memory: ")
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
 	var o options
 	redis, _ := exec.LookPath("redis-server")
 	flag.IntVar(&o.keys, "keys", 4_000_000, "`number` of keys")
 	flag.IntVar(&o.valueBytes, "value-size", 128, "`bytes` of a value")
-	flag.IntVar(&o.writeRate, "write-rate", 100_000, "overwrites a `second` during a snapshot of the store alone; 0: as many as go")
+	flag.IntVar(&o.writeRate, "write-rate", 100_000, "overwrites per `second` during a snapshot of the store; 0: unlimited")
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of restarts and of snapshots, of which the median is shown")
 	flag.StringVar(&o.only, "only", "", "one `part`: store or servers")
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka `executable`")
-	flag.StringVar(&o.redis, "redis-server", redis, "Redis's `executable`; empty: go without")
+	flag.StringVar(&o.redis, "redis-server", redis, "Redis's `executable`; empty: skip Redis")
 	flag.BoolVar(&o.json, "json", false, "print JSON")
-	flag.StringVar(&o.child, "child", "", "for this program's own use")
-	flag.StringVar(&o.dir, "dir", "", "`folder` in which a temporary one is made for snapshots and logs")
-	flag.Parse()
+	flag.StringVar(&o.child, "child", "", "internal: run one part in this process")
+	flag.StringVar(&o.dir, "dir", "", "parent `directory` for snapshots and logs")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
 	switch {
 	case o.keys < 1 || o.rounds < 1 || o.valueBytes < 1:
-		log.Fatal("-keys, -rounds and -value-size must be at least 1")
+		return errors.New("-keys, -rounds and -value-size must be at least 1")
 	case o.only != "" && o.only != "store" && o.only != "servers":
-		log.Fatalf("-only %s: there are store and servers", o.only)
+		return fmt.Errorf("-only %s: want store or servers", o.only)
 	}
-	if err := run(o); err != nil {
-		log.Fatal(err)
-	}
-}
-
-func run(o options) error {
 	switch o.child {
 	case "":
-		return compare(o)
+		return compare(ctx, o)
 	case "fill":
 		return printJSON(fillAndMeasure(o))
 	case "load":
@@ -86,16 +82,14 @@ func printJSON[T any](figure T, err error) error {
 	return json.NewEncoder(os.Stdout).Encode(figure)
 }
 
-func compare(o options) (err error) {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
+func compare(ctx context.Context, o options) (err error) {
 	if o.dir, err = os.MkdirTemp(o.dir, "ostraka-memory-"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.dir)
 	r := report{Keys: o.keys, KeyBytes: keyBytes, ValueBytes: o.valueBytes}
 	if o.only != "servers" {
-		if err := r.measureStore(o); err != nil {
+		if err := r.measureStore(ctx, o); err != nil {
 			return err
 		}
 	}
@@ -111,13 +105,13 @@ func compare(o options) (err error) {
 	return nil
 }
 
-func (r *report) measureStore(o options) error {
+func (r *report) measureStore(ctx context.Context, o options) error {
 	for _, child := range []struct {
 		name   string
 		figure any
 	}{{"fill", &r.Store}, {"load", &r.Load}, {"churn", &r.Churn}, {"drift", &r.Drift}} {
 		log.Printf("the store: %s", child.name)
-		if err := o.runChild(child.name, child.figure); err != nil {
+		if err := o.runChild(ctx, child.name, child.figure); err != nil {
 			return fmt.Errorf("%s: %w", child.name, err)
 		}
 	}
@@ -125,15 +119,9 @@ func (r *report) measureStore(o options) error {
 }
 
 // runChild runs this program in a process of its own, whose memory is that of one store.
-func (o options) runChild(name string, figure any) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	cmd := exec.Command(self, "-child", name, "-dir", o.dir, "-keys", fmt.Sprint(o.keys), "-value-size", fmt.Sprint(o.valueBytes),
-		"-write-rate", fmt.Sprint(o.writeRate), "-rounds", fmt.Sprint(o.rounds))
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
+func (o options) runChild(ctx context.Context, name string, figure any) error {
+	out, _, err := proc.Output(ctx, proc.Self("memory", "-child", name, "-dir", o.dir, "-keys", fmt.Sprint(o.keys),
+		"-value-size", fmt.Sprint(o.valueBytes), "-write-rate", fmt.Sprint(o.writeRate), "-rounds", fmt.Sprint(o.rounds))...)
 	if err != nil {
 		return err
 	}

@@ -13,19 +13,20 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
 // node is a cluster of one process, with all keys in one shard.
 type node struct {
-	*cluster.Process
-	cluster *cluster.Cluster
+	*local.Process
+	cluster *local.Cluster
 	o       options
 }
 
 func startNode(ctx context.Context, o options) (*node, error) {
-	c, err := cluster.Start(ctx, cluster.Options{Binary: o.binary, Dir: o.dir, Nodes: 1, Replicas: 1, Shards: 1})
+	c, err := local.Start(ctx, local.Options{Binary: o.binary, Dir: o.dir, Nodes: 1, Replicas: 1, Shards: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -50,14 +51,14 @@ func (n *node) fill(ctx context.Context) error {
 				keyOf(items[i].Key, from+i)
 				fillValue(items[i].Value, from+i)
 			}
-			return insist(ctx, func() error { return errors.Join(c.MultiSet(ctx, items)...) })
+			return retry(ctx, func() error { return errors.Join(c.MultiSet(ctx, items)...) })
 		})
 	}
 	return writers.Wait()
 }
 
-// insist calls again while the node is not there, or has too much to do.
-func insist(ctx context.Context, call func() error) error {
+// retry repeats a call while the node is unavailable or overloaded.
+func retry(ctx context.Context, call func() error) error {
 	for {
 		if err := call(); ctx.Err() != nil || !errors.Is(err, client.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) {
 			return err
@@ -81,11 +82,11 @@ func (n *node) restart(ctx context.Context) (seconds float64, err error) {
 	if err := n.AwaitListening(ctx); err != nil {
 		return 0, err
 	}
-	if err := insist(ctx, func() error { return n.readLast(ctx) }); err != nil {
+	if err := retry(ctx, func() error { return n.readLast(ctx) }); err != nil {
 		return 0, err
 	}
 	seconds = time.Since(began).Seconds()
-	status, err := n.cluster.AwaitStatus(ctx, cluster.Led)
+	status, err := n.cluster.AwaitStatus(ctx, local.Led)
 	if err != nil {
 		return 0, err
 	}
@@ -197,7 +198,7 @@ func (n *node) busy(ctx context.Context) (f busyFigure, err error) {
 		return f, err
 	}
 	if residentBefore == 0 {
-		return f, errors.New("a snapshot began within the first second of writes, so there is nothing to hold it against: take smaller values or more keys")
+		return f, errors.New("a snapshot began within the first second of writes, so there is no baseline: use smaller values or more keys")
 	}
 	f = busyFigure{Before: writesOf(latencies[beforeSnapshot][:], before), During: writesOf(latencies[duringSnapshot][:], during),
 		Seconds: during.Seconds(), Extra: (resident - residentBefore) / float64(n.o.keys*(keyBytes+n.o.valueBytes))}
@@ -211,7 +212,7 @@ const busyCallers = 256
 func (n *node) watch(ctx context.Context, snapshotting bool) (took time.Duration, most float64) {
 	began := time.Now()
 	for ; n.snapshotting() == snapshotting && ctx.Err() == nil; time.Sleep(glance) {
-		resident, _ := residentBytes(n.Pid()) // the callers tell of a node that is gone
+		resident, _ := proc.ResidentBytes(n.Pid()) // the callers tell of a node that is gone
 		most = max(most, resident)
 	}
 	return time.Since(began), most

@@ -5,32 +5,38 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
+// redisServer is a Redis process and one connection to it. The four commands that it needs are written out here, to
+// keep a Redis library out of the product's module.
 type redisServer struct {
-	o    options
-	cmd  *exec.Cmd
-	conn net.Conn
-	in   *bufio.Reader
+	o       options
+	process *proc.Process
+	conn    net.Conn
+	in      *bufio.Reader
 }
 
 // startRedis starts a server and waits until it answers, which is after it has read its RDB file.
 func startRedis(o options) (*redisServer, error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // finds a free port
+	address, err := local.FreeAddress()
 	if err != nil {
 		return nil, err
 	}
-	address := listener.Addr().String()
-	listener.Close()
-	_, port, _ := strings.Cut(address, ":")
-	r := &redisServer{o: o, cmd: exec.Command(o.redis, "--bind", "127.0.0.1", "--port", port, "--dir", o.dir, "--save", "", "--appendonly", "no")}
-	if err := r.cmd.Start(); err != nil {
+	host, port, _ := strings.Cut(address, ":")
+	r := &redisServer{o: o}
+	r.process, err = proc.Start(proc.Spec{Name: "redis", LogPath: filepath.Join(o.dir, "redis.log"),
+		Line: []string{o.redis, "--bind", host, "--port", port, "--dir", o.dir, "--save", "", "--appendonly", "no"}})
+	if err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	// Polled more often than proc.Group.Await does, because this wait is what is measured.
+	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end) && r.process.Running(); time.Sleep(time.Millisecond) {
 		if r.conn == nil {
 			if r.conn, err = net.Dial("tcp", address); err != nil {
 				continue
@@ -46,7 +52,7 @@ func startRedis(o options) (*redisServer, error) {
 		}
 	}
 	r.stop()
-	return nil, fmt.Errorf("no answer at %s", address)
+	return nil, fmt.Errorf("no answer at %s: %w", address, r.process.Err())
 }
 
 // call sends a command and returns the first line of the answer.
@@ -61,8 +67,7 @@ func (r *redisServer) stop() {
 	if r.conn != nil {
 		r.conn.Close()
 	}
-	r.cmd.Process.Kill()
-	r.cmd.Wait()
+	_ = r.process.Kill()
 }
 
 // restart kills the server and returns the seconds from the start of its next process until that answers.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
 // report is everything measured; JSON names are for scripts. Of a part that was left out there is nil.
@@ -36,18 +36,18 @@ func (r *report) print() {
 func (r *report) printStore() {
 	s := r.Store
 	table("the store alone")
-	row("resident bytes a key; over key and value", "%.0f; %.0f", s.RSSBytesPerKey, s.RSSBytesPerKey-float64(r.KeyBytes+r.ValueBytes))
-	row("resident by live data after churn", "%.3f of %.0f MB", r.Churn.RSSRatio, r.Churn.LiveMB)
-	row("the same where sizes drift", "%.3f of %.0f MB", r.Drift.RSSRatio, r.Drift.LiveMB)
+	row("resident bytes per key; overhead", "%.0f; %.0f", s.RSSBytesPerKey, s.RSSBytesPerKey-float64(r.KeyBytes+r.ValueBytes))
+	row("resident / live data after churn", "%.3f of %.0f MB", r.Churn.RSSRatio, r.Churn.LiveMB)
+	row("the same with drifting sizes", "%.3f of %.0f MB", r.Drift.RSSRatio, r.Drift.LiveMB)
 	row("random get, overwrite, insert, one at a time, ns", "%.0f, %.0f, %.0f", s.GetNs, s.OverwriteNs, s.InsertNs)
 	row("get from two bare arrays, alone, overlapping, ns", "%.0f, %.0f", s.GetAloneFloorNs, s.GetFloorNs)
 	row("random get, overwrite, 32 at a time, ns each", "%.0f, %.0f", s.GetManyNs, s.OverwriteManyNs)
 	row("prefix scan, million keys/s", "%.1f", s.ScanMillion)
-	row("collection: CPU ms, longest stop ms, heap MB", "%.1f, %.2f, %.0f", s.GCCPUMs, s.GCPauseMs, s.HeapMB)
+	row("GC: CPU ms, longest pause ms, heap MB", "%.1f, %.2f, %.0f", s.GCCPUMs, s.GCPauseMs, s.HeapMB)
 	of := medians(s.Snapshots)
-	row("snapshot: taking it, µs", "%.0f", of(func(f snapshotFigure) float64 { return f.FreezeUs }))
-	row("out and in, in a plain format, MB/s", "%.0f, %.0f", of(func(f snapshotFigure) float64 { return f.MBs }), r.Load.MBs)
-	row("during it: writes/s, memory more", "%.0f, %.1f %%", of(func(f snapshotFigure) float64 { return f.Writes }),
+	row("snapshot: time to freeze, µs", "%.0f", of(func(f snapshotFigure) float64 { return f.FreezeUs }))
+	row("write and load, in a plain format, MB/s", "%.0f, %.0f", of(func(f snapshotFigure) float64 { return f.MBs }), r.Load.MBs)
+	row("during it: writes/s, extra memory", "%.0f, %.1f %%", of(func(f snapshotFigure) float64 { return f.Writes }),
 		of(func(f snapshotFigure) float64 { return 100 * f.Extra }))
 	row("p99.9 of a write before and during it, µs", "%.1f, %.1f", of(func(f snapshotFigure) float64 { return f.BeforeP999Us }),
 		of(func(f snapshotFigure) float64 { return f.DuringP999Us }))
@@ -60,27 +60,27 @@ func (r *report) printNode() {
 	n.print()
 	row("restart right after it was filled, s", "%.2f", n.BusyRestartSeconds)
 	of := medians(n.Snapshots)
-	row("snapshot under load: s, memory more", "%.1f, %.1f %%", of(func(f busyFigure) float64 { return f.Seconds }),
+	row("snapshot under load: s, extra memory", "%.1f, %.1f %%", of(func(f busyFigure) float64 { return f.Seconds }),
 		of(func(f busyFigure) float64 { return 100 * f.Extra }))
 	row("writes/s before and during it", "%.0f, %.0f", of(func(f busyFigure) float64 { return f.Before.PerSecond }),
 		of(func(f busyFigure) float64 { return f.During.PerSecond }))
 	row("p99.9 of a write before and during it, ms", "%.1f, %.1f", of(func(f busyFigure) float64 { return f.Before.P999Ms }),
 		of(func(f busyFigure) float64 { return f.During.P999Ms }))
-	row("the one by the other, round by round", "%.2f ×", of(func(f busyFigure) float64 { return f.During.P999Ms / f.Before.P999Ms }))
+	row("ratio of the two, per round", "%.2f ×", of(func(f busyFigure) float64 { return f.During.P999Ms / f.Before.P999Ms }))
 }
 
 func (r *report) printRedis() {
 	table("Redis")
 	r.Redis.print()
-	row("its restart by the node's", "%.2f ×", median(r.Redis.RestartSeconds)/median(r.Node.RestartSeconds))
+	row("its restart time / the node's", "%.2f ×", stats.Median(r.Redis.RestartSeconds)/stats.Median(r.Node.RestartSeconds))
 	if r.Store != nil {
-		row("the store's resident memory by Redis's", "%.2f ×", r.Store.RSSBytesPerKey/r.Redis.RSSBytesPerKey)
+		row("the store's resident memory / Redis's", "%.2f ×", r.Store.RSSBytesPerKey/r.Redis.RSSBytesPerKey)
 	}
 }
 
 func (f *serverFigure) print() {
-	row("resident bytes a key, filled and restarted", "%.0f, %.0f", f.RSSBytesPerKey, f.RestartedRSSBytesPerKey)
-	row("restart at rest, s", "%.2f", median(f.RestartSeconds))
+	row("resident bytes per key, filled and restarted", "%.0f, %.0f", f.RSSBytesPerKey, f.RestartedRSSBytesPerKey)
+	row("restart when idle, s", "%.2f", stats.Median(f.RestartSeconds))
 }
 
 const whatWidth, figureWidth = 48, 18
@@ -95,11 +95,7 @@ func row(what, format string, figures ...any) {
 	fmt.Printf("| %-*s | %-*s |\n", whatWidth, what, figureWidth, fmt.Sprintf(format, figures...))
 }
 
-func median(figures []float64) float64 {
-	return bench.Median(figures, func(f float64) float64 { return f })
-}
-
 // medians returns a function for the median of any one figure of the rounds.
 func medians[Round any](rounds []Round) func(func(Round) float64) float64 {
-	return func(figure func(Round) float64) float64 { return bench.Median(rounds, figure) }
+	return func(figure func(Round) float64) float64 { return stats.MedianOf(rounds, figure) }
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log"
+
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
 
 // serverFigure is what the data costs a whole server.
@@ -79,7 +81,7 @@ func (r *report) measureRestarts(ctx context.Context, n *node) error {
 			return fmt.Errorf("redis: %w", err)
 		}
 		r.Redis = new(serverFigure)
-		pid := func() int { return redis.cmd.Process.Pid }
+		pid := func() int { return redis.process.Pid() }
 		if r.Redis.RSSBytesPerKey, err = o.residentPerKey(pid()); err != nil {
 			return err
 		}
@@ -105,6 +107,6 @@ func (r *report) measureRestarts(ctx context.Context, n *node) error {
 }
 
 func (o options) residentPerKey(pid int) (float64, error) {
-	resident, err := residentBytes(pid)
+	resident, err := proc.ResidentBytes(pid)
 	return resident / float64(o.keys), err
 }

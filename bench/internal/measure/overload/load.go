@@ -8,11 +8,11 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -87,9 +87,9 @@ func (o *Outcome) recovered() time.Duration {
 }
 
 func (o *Outcome) String() string {
-	text := fmt.Sprintf("%.0f/s offered, %.0f/s in time, p50 %.1f ms, p99 %.1f ms; %d late, %d refused, %d unknown, %d unsent; generator %.2f cores",
+	text := fmt.Sprintf("%.0f/s offered, %.0f/s within the deadline, p50 %.1f ms, p99 %.1f ms; %d late, %d refused, %d unknown, %d unsent; generator %.2f cores",
 		o.Rate, o.Goodput, float64(o.P50)/1000, float64(o.P99)/1000, o.Late, o.Refused, o.Unknown, o.Unsent, o.GeneratorCores)
-	text += fmt.Sprintf("\n    in time, of those due in each %s:", windowLength)
+	text += fmt.Sprintf("\n    goodput in each %s:", windowLength)
 	for i := range o.windows {
 		text += fmt.Sprint(" ", o.windows[i].good.Load())
 	}
@@ -104,7 +104,7 @@ func (o *Outcome) String() string {
 // run offers the stage's load through all clients alike, and returns when all its calls have ended.
 func (s stage) run(ctx context.Context, clients []call) *Outcome {
 	o := &Outcome{Rate: s.rate, Seconds: s.duration.Seconds(), windows: make([]window, (s.duration+windowLength-1)/windowLength)}
-	used := ownTime()
+	used := proc.OwnCPUTime()
 	began := time.Now()
 	runs := make([]*stream, len(clients))
 	var pacers sync.WaitGroup
@@ -115,7 +115,7 @@ func (s stage) run(ctx context.Context, clients []call) *Outcome {
 		pacers.Go(func() { runs[i].pace(ctx) })
 	}
 	pacers.Wait()
-	o.GeneratorCores = (ownTime() - used).Seconds() / time.Since(began).Seconds()
+	o.GeneratorCores = (proc.OwnCPUTime() - used).Seconds() / time.Since(began).Seconds()
 	all := hdrhistogram.New(1, latencyMax, 3)
 	for _, r := range runs {
 		all.Merge(r.latencies)
@@ -198,15 +198,6 @@ func (s *stream) count(w *window, latency time.Duration, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.latencies.RecordValue(min(max(latency.Microseconds(), 1), latencyMax)) // within its range
-}
-
-// ownTime is the processor time of this process.
-func ownTime() time.Duration {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		panic(err) // it can only be the arguments
-	}
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
 
 // closedLoop is what so many callers do, each of which calls again once it was answered: about the most there is.

@@ -3,7 +3,7 @@
 // that load, and is followed by the same, to see how soon all is as before. That is done in rounds, and medians
 // are shown: a shared machine is not as fast in one minute as in the next.
 //
-//	go run ./bench/overload -binary ./ostraka -json overload.json -plot overload.svg
+//	go run ./bench/measure overload -binary ./ostraka -json overload.json -plot overload.svg
 //
 // Calls are due at fixed intervals whatever became of those before, and their latency counts from then. Several clients of the
 // library make them, with connections, retries and budgets of their own. Goodput is what is answered within the deadline. The nodes
@@ -22,8 +22,6 @@ import (
 	"log"
 	"os"
 	"os/exec"
-	"os/signal"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -31,8 +29,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -56,72 +56,65 @@ func (o options) keys() int { return min(10_000, dataBytesMax/max(o.valueSize, 1
 
 const dataBytesMax = 64 << 20
 
-// Main runs the measurement.
-func Main() {
-	log.SetFlags(0)
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
-	loads := flag.String("loads", "writes,reads", "kinds of load: writes, reads, which are linearizable")
-	factors := flag.String("factors", "0.5,5,10", "multiples of the sustainable load to offer, beside 1, 1.2, 1.5 and 2; that of which most is answered is the peak")
+	loads := flag.String("loads", "writes,reads", "kinds of load: writes, reads (linearizable)")
+	factors := flag.String("factors", "0.5,5,10", "multiples of the sustainable load to offer, besides 1, 1.2, 1.5 and 2")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each load is offered")
 	flag.IntVar(&o.shards, "shards", 3, "number of shards")
-	flag.IntVar(&o.clients, "clients", 4, "clients of the library, each with connections of its own")
-	flag.IntVar(&o.valueSize, "value-size", 0, "bytes of a value; large ones make a call dear that is done, and none that is held back, so that one generator can ask for ten times too much; 0: 4 KiB for writes, 64 KiB for reads")
+	flag.IntVar(&o.clients, "clients", 4, "number of clients, each with its own connections")
+	flag.IntVar(&o.valueSize, "value-size", 0, "bytes per value, large so that one generator can overload the nodes; 0: 4 KiB for writes, 64 KiB for reads")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each stage")
-	flag.DurationVar(&o.deadline, "deadline", 500*time.Millisecond, "an answer that comes later is of no use")
+	flag.DurationVar(&o.deadline, "deadline", 500*time.Millisecond, "a later response does not count as goodput")
 	flag.DurationVar(&o.recovery, "recovery", 10*time.Second, "how long to wait for a recovery")
-	flag.Int64Var(&o.inFlightMax, "in-flight", 100_000, "calls under way at most; what is due beyond it is counted as unsent")
-	flag.Float64Var(&o.nodeCores, "node-cores", 0.1, "processor time that each node may use for reads, where the machine lets this user make control groups; 0: any")
-	jsonPath := flag.String("json", "", "a file for the figures")
-	plotPath := flag.String("plot", "", "a file for an SVG plot")
-	flag.Parse()
+	flag.Int64Var(&o.inFlightMax, "in-flight", 100_000, "most calls in flight; calls beyond that count as unsent")
+	flag.Float64Var(&o.nodeCores, "node-cores", 0.1, "CPU quota of each node for reads, where cgroups are available; 0: none")
+	jsonPath := flag.String("json", "", "write the results to this `file`")
+	plotPath := flag.String("plot", "", "write an SVG plot to this `file`")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
 	if o.rounds < 1 {
-		log.Fatal("-rounds must be at least 1")
+		return errors.New("-rounds must be at least 1")
 	}
 	o.loads = strings.Split(*loads, ",")
 	for field := range strings.SplitSeq(*factors, ",") {
 		f, err := strconv.ParseFloat(field, 64)
 		if err != nil || f <= 0 {
-			log.Fatalf("-factors: %q is not a positive number", field)
+			return fmt.Errorf("-factors: %q is not a positive number", field)
 		}
 		o.factors = append(o.factors, f)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	nodes := keepApart()
+	nodes, err := keepApart()
+	if err != nil {
+		return err
+	}
 	r, err := measure(ctx, o, nodes)
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
 	r.writeTable(os.Stdout)
-	if err := errors.Join(writeJSON(*jsonPath, r), writeFile(*plotPath, r.draw)); err != nil {
-		log.Fatal(err)
-	}
+	return errors.Join(writeJSON(*jsonPath, r), writeFile(*plotPath, r.draw))
 }
 
 const apartVar = "OSTRAKA_OVERLOAD_APART"
 
 // keepApart moves this process to the second half of the processors, by starting it anew there, and returns the command that puts
 // a node on the first half; nil where there is only one processor, or no taskset.
-func keepApart() []string {
+func keepApart() ([]string, error) {
 	if nodes := os.Getenv(apartVar); nodes != "" {
-		return []string{"taskset", "-c", nodes}
+		return []string{"taskset", "-c", nodes}, nil
 	}
 	taskset, err := exec.LookPath("taskset")
 	n := runtime.NumCPU()
 	if err != nil || n < 2 {
-		log.Print("nodes and generator share the processors: it may be the generator that limits")
-		return nil
+		log.Print("the nodes and the generator share the CPUs: the generator may be the bottleneck")
+		return nil, nil
 	}
-	self, err := os.Executable()
-	if err != nil {
-		log.Fatal(err)
-	}
-	own := fmt.Sprintf("%d-%d", n/2, n-1)
-	err = syscall.Exec(taskset, append([]string{"taskset", "-c", own, self}, os.Args[1:]...),
-		append(os.Environ(), fmt.Sprintf("%s=0-%d", apartVar, n/2-1)))
-	log.Fatal(err) // it returns only where it failed
-	return nil
+	line := append([]string{"taskset", "-c", fmt.Sprintf("%d-%d", n/2, n-1)}, proc.Self(os.Args[1:]...)...)
+	return nil, syscall.Exec(taskset, line, append(os.Environ(), fmt.Sprintf("%s=0-%d", apartVar, n/2-1)))
 }
 
 func measure(ctx context.Context, o options, apart []string) (*report, error) {
@@ -129,7 +122,7 @@ func measure(ctx context.Context, o options, apart []string) (*report, error) {
 		DeadlineMillis: o.deadline.Milliseconds(), Apart: apart != nil}
 	for _, load := range o.loads {
 		if load != "writes" && load != "reads" {
-			return nil, fmt.Errorf("-loads %s: there are writes and reads", load)
+			return nil, fmt.Errorf("-loads %s: want writes or reads", load)
 		}
 		o := o
 		if o.valueSize == 0 {
@@ -150,41 +143,30 @@ func measure(ctx context.Context, o options, apart []string) (*report, error) {
 }
 
 // withCluster starts a fresh cluster, since a load's leftovers would be the next one's.
-func (o options) withCluster(ctx context.Context, apart []string, use func([]*client.Client) (*loadReport, error)) (*loadReport, error) {
-	dir, err := os.MkdirTemp("", "ostraka-overload-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	binary, err := filepath.Abs(o.binary)
-	if err != nil {
-		return nil, err
-	}
+func (o options) withCluster(ctx context.Context, apart []string, use func([]*client.Client) (*loadReport, error)) (l *loadReport, err error) {
 	var quotas cluster.Groups
 	if o.nodeCores > 0 {
 		if quotas, err = newQuotas(o.nodeCores, "n1", "n2", "n3"); err != nil {
-			log.Printf("the nodes' processor time is not bounded: it may be the generator that limits (%v)", err)
+			log.Printf("the nodes have no CPU quota: the generator may be the bottleneck (%v)", err)
 		}
 		defer quotas.Remove()
 	}
 	wrap := func(node string) []string { return append(quotas.Wrap(node), apart...) }
-	started, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	c, err := cluster.Start(started, cluster.Options{Binary: binary, Dir: dir, Shards: o.shards, Wrap: wrap})
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	var clients []*client.Client
-	for range o.clients {
-		cl, err := client.New(started, c.Endpoints(), client.WithTimeout(o.deadline))
-		if err != nil {
-			return nil, err
+	err = local.With(ctx, local.Options{Binary: o.binary, Shards: o.shards, Wrap: wrap}, func(c *local.Cluster) (err error) {
+		starting, cancel := context.WithTimeout(ctx, time.Minute) // the clients' own timeout is too short to connect in
+		defer cancel()
+		var clients []*client.Client
+		for range o.clients {
+			cl, err := client.New(starting, c.Endpoints(), client.WithTimeout(o.deadline))
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			clients = append(clients, cl)
 		}
-		defer cl.Close()
-		clients = append(clients, cl)
-	}
-	l, err := use(clients)
+		l, err = use(clients)
+		return err
+	})
 	if l != nil && quotas != nil {
 		l.NodeCores = o.nodeCores
 	}
@@ -244,7 +226,7 @@ func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) erro
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			log.Printf("round %d of %d, %s × %.3g, all well %s later: %s", round+1, o.rounds, l.Load, factor, took, out)
+			log.Printf("round %d of %d, %s × %.3g, recovered after %s: %s", round+1, o.rounds, l.Load, factor, took, out)
 			rounds[i] = append(rounds[i], out)
 			l.RecoverySeconds = max(l.RecoverySeconds, took.Seconds())
 		}
@@ -252,8 +234,8 @@ func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) erro
 	for i, all := range rounds {
 		slices.SortFunc(all, func(a, b *Outcome) int { return cmp.Compare(a.Goodput, b.Goodput) })
 		middle := all[len(all)/2]
-		middle.P50 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P50) }))
-		middle.P99 = int64(bench.Median(all, func(o *Outcome) float64 { return float64(o.P99) }))
+		middle.P50 = int64(stats.MedianOf(all, func(o *Outcome) float64 { return float64(o.P50) }))
+		middle.P99 = int64(stats.MedianOf(all, func(o *Outcome) float64 { return float64(o.P99) }))
 		l.Stages = append(l.Stages, stageReport{Factor: factors[i], Outcome: middle, WorstGoodput: all[0].Goodput})
 		if l.Peak == nil || middle.Goodput > l.Peak.Goodput {
 			l.Peak = middle
@@ -289,7 +271,7 @@ func (o options) findSustainable(ctx context.Context, load string, calls []call)
 	if err != nil {
 		return nil, err
 	}
-	log.Printf("%s: a closed loop does %.0f a second", load, most)
+	log.Printf("%s: a closed loop reaches %.0f per second", load, most)
 	for rate := most; rate > most/20; {
 		found := o.stage(rate, o.duration).run(ctx, calls)
 		log.Printf("%s: %s", load, found)
@@ -308,7 +290,7 @@ func (o options) findSustainable(ctx context.Context, load string, calls []call)
 			rate /= searchStep
 		}
 	}
-	return nil, errors.New("no load was answered in time, down to a twentieth of what a closed loop does")
+	return nil, errors.New("no load met the deadline, down to a twentieth of a closed loop's throughput")
 }
 
 func (o options) stage(rate float64, d time.Duration) stage {

@@ -47,20 +47,20 @@ func (l *loadReport) bounded() string {
 
 // conditions are what a reader must know to believe the figures.
 func (r *report) conditions() string {
-	place := "generator and nodes share all processors"
+	place := "generator and nodes share all CPUs"
 	if r.Apart {
 		place = fmt.Sprintf("three nodes on %d core(s), the generator on %d", r.Cores, r.Cores)
 	}
-	return fmt.Sprintf("%s · %d shards, %d clients, an answer counts within %d ms", place, r.Shards, r.Clients, r.DeadlineMillis)
+	return fmt.Sprintf("%s · %d shards, %d clients, deadline %d ms", place, r.Shards, r.Clients, r.DeadlineMillis)
 }
 
 // writeTable prints text that is Markdown too.
 func (r *report) writeTable(w io.Writer) {
 	fmt.Fprintln(w, r.conditions())
 	for _, l := range r.Loads {
-		fmt.Fprintf(w, "\n%s of %d bytes%s: at the peak %.0f a second in time, p99 %.1f ms; at half the sustainable load all well %gs after a stage, at worst\n\n",
+		fmt.Fprintf(w, "\n%s of %d bytes%s: peak goodput %.0f per second, p99 %.1f ms; slowest recovery at half the sustainable load %gs\n\n",
 			l.Load, l.ValueSize, l.bounded(), l.Peak.Goodput, float64(l.Peak.P99)/1000, l.RecoverySeconds)
-		fmt.Fprintln(w, "| × sustainable | offered/s | in time/s | of the peak | in the worst round | p50 ms | p99 ms | late | refused | unknown | unsent | generator, cores |")
+		fmt.Fprintln(w, "| × sustainable | offered/s | goodput/s | of the peak | in the worst round | p50 ms | p99 ms | late | refused | unknown | unsent | generator, cores |")
 		fmt.Fprintln(w, "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |")
 		for _, s := range l.Stages {
 			share := func(n int64) string { return fmt.Sprintf("%.1f %%", 100*float64(n)/float64(max(1, s.Due))) }

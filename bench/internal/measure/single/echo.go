@@ -3,10 +3,9 @@ package single
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -14,7 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
@@ -174,12 +174,12 @@ const (
 
 // echoes are their processes.
 type echoes struct {
-	processes []*exec.Cmd
+	processes proc.Group
 	clients   []*echoClient
 }
 
-func startEchoes(ctx context.Context, dir string) (*echoes, error) {
-	addresses, err := cluster.FreeAddresses(echoers)
+func startEchoes(dir string) (*echoes, error) {
+	addresses, err := local.FreeAddresses(echoers)
 	if err != nil {
 		return nil, err
 	}
@@ -190,9 +190,10 @@ func startEchoes(ctx context.Context, dir string) (*echoes, error) {
 		follower1: {"-sync", filepath.Join(dir, "follower1")},
 		follower2: {"-sync", filepath.Join(dir, "follower2")},
 	} {
-		p := exec.CommandContext(ctx, os.Args[0], append(args, "-echo", addresses[i])...)
-		p.Stderr = os.Stderr
-		if err := p.Start(); err != nil {
+		name := fmt.Sprint("echo", i)
+		line := append(proc.Self("single", "-echo", addresses[i]), args...)
+		p, err := proc.Start(proc.Spec{Name: name, Line: line, LogPath: filepath.Join(dir, name+".log")})
+		if err != nil {
 			e.close()
 			return nil, err
 		}
@@ -217,8 +218,5 @@ func (e *echoes) close() {
 	for _, c := range e.clients {
 		c.conn.Close()
 	}
-	for _, p := range e.processes {
-		_ = p.Process.Kill()
-		_ = p.Wait()
-	}
+	_ = e.processes.Stop()
 }

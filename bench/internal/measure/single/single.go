@@ -1,6 +1,6 @@
 // Package single measures one caller alone, against what its calls can't do without: bare gRPC echoes and a sync of the disk.
 //
-//	make build && go run ./bench/single -binary ./ostraka
+//	make build && go run ./bench/measure single -binary ./ostraka
 //
 // A linearizable read crosses the network twice, one hop behind the other, and so does a write, which has to be synced too; a stale read
 // crosses it once. So beside the cluster run two processes that echo messages, the second behind the first, with nothing in between but gRPC's
@@ -13,16 +13,14 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log"
 	"math/rand/v2"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"slices"
 	"text/tabwriter"
 	"time"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -33,27 +31,27 @@ type options struct {
 	value  int
 }
 
-// Main runs the measurement.
-func Main() {
-	log.SetFlags(0)
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
 	var o options
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
-	flag.IntVar(&o.rounds, "rounds", 150, "how often everything is called in turn")
-	flag.IntVar(&o.calls, "calls", 40, "calls in a row")
-	flag.IntVar(&o.value, "value-size", 128, "bytes of a value, and of what is echoed")
-	listen := flag.String("echo", "", "be a process that echoes, on this `address`")
-	next := flag.String("next", "", "with -echo: by way of others that do, at these `addresses`")
-	file := flag.String("sync", "", "with -echo: once the message is synced to this `file`")
-	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	run := func() error { return measure(ctx, o) }
+	flag.IntVar(&o.rounds, "rounds", 150, "number of rounds; the first is a warm-up")
+	flag.IntVar(&o.calls, "calls", 40, "consecutive calls of one kind in a round")
+	flag.IntVar(&o.value, "value-size", 128, "bytes per value and per echoed message")
+	listen := flag.String("echo", "", "internal: run an echo server on this `address`")
+	next := flag.String("next", "", "with -echo: forward to the echo servers at these `addresses`")
+	file := flag.String("sync", "", "with -echo: first sync each message to this `file`")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
 	if *listen != "" {
-		run = func() error { return echo(ctx, *listen, *next, *file) }
+		return echo(ctx, *listen, *next, *file)
 	}
-	if err := run(); err != nil {
-		log.Fatal(err)
+	if o.rounds < 2 || o.calls < 1 || o.value < 0 {
+		return errors.New("-rounds must be at least 2, -calls at least 1, and -value-size at least 0")
 	}
+	cluster := local.Options{Binary: o.binary, Shards: 1, ServerArgs: []string{"--lease-reads"}}
+	return local.With(ctx, cluster, func(c *local.Cluster) error { return measure(ctx, o, c) })
 }
 
 // subject is something that one caller does again and again.
@@ -63,32 +61,16 @@ type subject struct {
 	took []time.Duration
 }
 
-func (s *subject) median() time.Duration {
-	slices.Sort(s.took)
-	return s.took[len(s.took)/2]
-}
+func (s *subject) median() time.Duration { return stats.Percentile(s.took, 50) }
 
-func measure(ctx context.Context, o options) (failed error) {
-	dir, err := os.MkdirTemp("", "ostraka-single-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	binary, err := filepath.Abs(o.binary)
-	if err != nil {
-		return err
-	}
-	c, err := cluster.Start(ctx, cluster.Options{Binary: binary, Dir: dir, Shards: 1, ServerArgs: []string{"--lease-reads"}})
-	if err != nil {
-		return err
-	}
-	defer func() { failed = errors.Join(failed, c.Close()) }()
+func measure(ctx context.Context, o options, c *local.Cluster) error {
+	dir := c.Dir() // on the same disk as the nodes' logs
 	db, err := client.New(ctx, c.Endpoints())
 	if err != nil {
 		return err
 	}
 	defer db.Close()
-	echoes, err := startEchoes(ctx, dir)
+	echoes, err := startEchoes(dir)
 	if err != nil {
 		return err
 	}
@@ -119,7 +101,7 @@ func measure(ctx context.Context, o options) (failed error) {
 	one := echoes.subject("one echo", plain, value)
 	two := echoes.subject("two chained echoes", chained, value)
 	sync := &subject{name: "one sync", call: func(context.Context) error { return disk.sync(value) }}
-	three := echoes.subject("three echoers that sync", leader, value)
+	three := echoes.subject("replicated echo with syncs", leader, value)
 	stale := &subject{name: "stale read", call: read(client.Stale())}
 	lease := &subject{name: "lease read", call: read(client.ByLease())}
 	linearizable := &subject{name: "linearizable read", call: read()}
@@ -140,7 +122,7 @@ func measure(ctx context.Context, o options) (failed error) {
 		}
 	}
 	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "median\tµs\tits floor\ttimes that\t")
+	fmt.Fprintln(t, "median\tµs\tlower bound\tratio\t")
 	row := func(s *subject, floor time.Duration) {
 		fmt.Fprintf(t, "%s\t%d\t", s.name, s.median().Microseconds())
 		if floor > 0 {
@@ -156,7 +138,7 @@ func measure(ctx context.Context, o options) (failed error) {
 	row(lease, one.median())
 	row(linearizable, two.median())
 	row(set, sync.median()+two.median())
-	set.name = "the same, by the three echoers"
+	set.name = "write, against the replicated echo"
 	row(set, three.median())
 	return t.Flush()
 }

@@ -1,17 +1,16 @@
 package sweep
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"os/exec"
+	"os"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -27,17 +26,9 @@ type driver interface {
 type linkedClient struct{ client *client.Client }
 
 func (d linkedClient) run(ctx context.Context, cfg bench.Config, l load) (bench.Result, time.Duration, error) {
-	before := ownTime()
+	before := proc.OwnCPUTime()
 	result, err := bench.Run(ctx, cfg, bench.ForClient(d.client, levels[l.level]...))
-	return result, ownTime() - before, err
-}
-
-func ownTime() time.Duration {
-	var used syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-		panic(err) // it can only be the arguments
-	}
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
+	return result, proc.OwnCPUTime() - before, err
 }
 
 // ownClient is a build's `ostraka bench`.
@@ -47,21 +38,56 @@ type ownClient struct {
 }
 
 func (d ownClient) run(ctx context.Context, cfg bench.Config, l load) (bench.Result, time.Duration, error) {
-	args := []string{"bench", "--json", "--endpoints", strings.Join(d.endpoints, ","), "--clients", strconv.Itoa(cfg.Clients),
+	args := []string{d.binary, "bench", "--json", "--endpoints", strings.Join(d.endpoints, ","), "--clients", strconv.Itoa(cfg.Clients),
 		"--duration", cfg.Duration.String(), "--warm-up", "0s", "--keys", strconv.Itoa(cfg.Keys), "--writes", fmt.Sprint(l.writes),
 		"--batch", strconv.Itoa(cfg.Batch)}
 	if l.level != "" {
 		args = append(args, "--read-level", l.level)
 	}
-	cmd := exec.CommandContext(ctx, d.binary, args...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		return bench.Result{}, 0, fmt.Errorf("%s bench: %w: %s", d.binary, err, stderr.String())
+	return resultOf(ctx, args)
+}
+
+// childLoad is a load of writes for a child of this program. Unlike `ostraka bench` it uses keys that are known in
+// advance, so they can be watched; unlike linkedClient it shares no runtime with the watchers.
+type childLoad struct {
+	Endpoints     []string
+	Clients, Keys int
+	Duration      time.Duration
+}
+
+func (l childLoad) run(ctx context.Context) (bench.Result, time.Duration, error) {
+	description, err := json.Marshal(l)
+	if err != nil {
+		return bench.Result{}, 0, err
 	}
-	var result bench.Result
-	if err := json.Unmarshal(stdout.Bytes(), &result); err != nil {
-		return bench.Result{}, 0, fmt.Errorf("%s bench: %w", d.binary, err)
+	return resultOf(ctx, proc.Self("sweep", "-child", string(description)))
+}
+
+// runChild is the other end of childLoad.run.
+func runChild(ctx context.Context, description string) error {
+	var l childLoad
+	if err := json.Unmarshal([]byte(description), &l); err != nil {
+		return err
 	}
-	return result, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
+	c, err := client.New(ctx, l.Endpoints)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	cfg := bench.DefaultConfig()
+	cfg.Clients, cfg.Keys, cfg.Duration, cfg.WarmUp = l.Clients, l.Keys, l.Duration, 0
+	result, err := bench.Run(ctx, cfg, bench.ForClient(c))
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(os.Stdout).Encode(result)
+}
+
+// resultOf runs a command that prints a result as JSON, and returns that and the command's CPU time.
+func resultOf(ctx context.Context, line []string) (result bench.Result, cpu time.Duration, err error) {
+	out, cpu, err := proc.Output(ctx, line...)
+	if err == nil {
+		err = json.Unmarshal(out, &result)
+	}
+	return result, cpu, err
 }

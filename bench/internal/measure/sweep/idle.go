@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -36,7 +35,7 @@ func idleCosts(ctx context.Context, opts options) error {
 	fmt.Println("| --- | --- | --- | --- | --- | --- |")
 	for _, s := range opts.subjects() {
 		log.Print(opts.name(s))
-		err := withCluster(ctx, opts, s, func(c *cluster.Cluster) error {
+		err := withCluster(ctx, opts, s, func(c *local.Cluster) error {
 			termsBefore, err := settle(ctx, c)
 			if err != nil {
 				return err
@@ -78,7 +77,7 @@ func idleCosts(ctx context.Context, opts options) error {
 }
 
 // settle waits until the cluster is idle, and returns the sum of the shards' terms.
-func settle(ctx context.Context, c *cluster.Cluster) (uint64, error) {
+func settle(ctx context.Context, c *local.Cluster) (uint64, error) {
 	settled, cancel := context.WithTimeout(ctx, settleMax)
 	defer cancel()
 	preferred := func(s *client.Status) bool {
@@ -95,7 +94,7 @@ func settle(ctx context.Context, c *cluster.Cluster) (uint64, error) {
 
 // terms adds up the shards' terms once the status is as wanted: each election makes it one more, at least. On a busy machine some are lost and held
 // while nothing else happens, and cost more than all that is there to prevent them.
-func terms(ctx context.Context, c *cluster.Cluster, wanted func(*client.Status) bool) (sum uint64, err error) {
+func terms(ctx context.Context, c *local.Cluster, wanted func(*client.Status) bool) (sum uint64, err error) {
 	status, err := c.AwaitStatus(ctx, wanted)
 	if err != nil {
 		return 0, err
@@ -116,7 +115,7 @@ func rest(ctx context.Context, d time.Duration) error {
 }
 
 // costs adds up all nodes.
-func costs(ctx context.Context, c *cluster.Cluster) (cost, error) {
+func costs(ctx context.Context, c *local.Cluster) (cost, error) {
 	var sum cost
 	for _, p := range c.Nodes() {
 		err := p.Metrics(ctx, func(name, labels string, value float64) {
@@ -137,33 +136,14 @@ func costs(ctx context.Context, c *cluster.Cluster) (cost, error) {
 }
 
 // nodesTime is the processor time that all nodes have used.
-func nodesTime(c *cluster.Cluster) (time.Duration, error) {
+func nodesTime(c *local.Cluster) (time.Duration, error) {
 	var sum time.Duration
 	for _, p := range c.Nodes() {
-		cpu, err := cpuTime(p.Pid())
+		cpu, err := proc.CPUTime(p.Pid())
 		if err != nil {
 			return 0, err
 		}
 		sum += cpu
 	}
 	return sum, nil
-}
-
-// cpuTime reads a process's user and system time from /proc (proc(5): fields 14 and 15, in ticks of 10 ms).
-func cpuTime(pid int) (time.Duration, error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
-	}
-	fields := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
-	const user, system = 14 - 3, 15 - 3 // counted from the field after the name
-	ticks := 0
-	for _, i := range []int{user, system} {
-		n, err := strconv.Atoi(fields[i])
-		if err != nil {
-			return 0, err
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil
 }

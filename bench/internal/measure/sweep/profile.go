@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
 )
 
 // profile begins to profile every node and this process for a while, if that was asked for. The function it returns waits for the end.
-func profile(ctx context.Context, opts options, c *cluster.Cluster, name string, length time.Duration) (wait func() error) {
+func profile(ctx context.Context, opts options, c *local.Cluster, name string, length time.Duration) (wait func() error) {
 	if opts.profiles == "" {
 		return func() error { return nil }
 	}
@@ -42,7 +42,7 @@ func profile(ctx context.Context, opts options, c *cluster.Cluster, name string,
 	return all.Wait
 }
 
-func download(ctx context.Context, p *cluster.Process, from, to string) error {
+func download(ctx context.Context, p *local.Process, from, to string) error {
 	body, err := p.Get(ctx, from)
 	if err != nil {
 		return err

@@ -3,13 +3,13 @@
 // alike, what they cost while idle, what watchers cost writes, and how long shards take no writes after a node was killed. It is how the default number of shards was chosen
 // (docs/decisions/0004-default-shards.md), and how a change is measured against the build before it.
 //
-//	go run ./bench/sweep -shards 1,2,4,8,16 -rounds 3
-//	go run ./bench/sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -loads writes
-//	go run ./bench/sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -own-client
-//	go run ./bench/sweep -shards 3 -batch 16 -profile /tmp/profiles
-//	go run ./bench/sweep -shards 1,16,64 -idle 20s
-//	go run ./bench/sweep -shards 12 -kills 6
-//	go run ./bench/sweep -shards 1,3 -callers 64 -watchers 10000
+//	go run ./bench/measure sweep -shards 1,2,4,8,16 -rounds 3
+//	go run ./bench/measure sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -loads writes
+//	go run ./bench/measure sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -own-client
+//	go run ./bench/measure sweep -shards 3 -batch 16 -profile /tmp/profiles
+//	go run ./bench/measure sweep -shards 1,16,64 -idle 20s
+//	go run ./bench/measure sweep -shards 12 -kills 6
+//	go run ./bench/measure sweep -shards 1,3 -callers 64 -watchers 10000
 package sweep
 
 import (
@@ -18,8 +18,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -27,7 +25,8 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench"
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -83,31 +82,38 @@ var loads = map[string]load{"writes": {writes: 1}, "reads": {}, "stale": {level:
 // levels are the clients' options by load.level.
 var levels = map[string][]client.ReadOption{"stale": {client.Stale()}, "lease": {client.ByLease()}}
 
-// Main runs the measurement.
-func Main() {
-	log.SetFlags(0)
-	binaries := flag.String("binary", "./ostraka", "ostraka executables to compare")
-	shards := flag.String("shards", "1,2,4,8,16", "numbers of shards to compare")
-	kinds := flag.String("loads", "writes,reads", "kinds of load: writes, reads, which are linearizable, stale and lease ones (with OSTRAKA_LEASE_READS=true in the environment)")
-	callers := flag.String("callers", "64,256", "numbers of concurrent callers")
-	batch := flag.Int("batch", 1, "keys in each call")
-	rounds := flag.Int("rounds", 3, "rounds; medians are printed")
-	duration := flag.Duration("duration", 5*time.Second, "length of one measurement")
-	ownClient := flag.Bool("own-client", false, "load each build with its own `ostraka bench`, for changes of the client")
-	idle := flag.Duration("idle", 0, "measure what an idle cluster costs over this time, instead of load")
-	kills := flag.Int("kills", 0, "measure how long shards take no writes after this many kills of a node, instead of load")
-	watchers := flag.Int("watchers", 0, "measure what so many watchers cost writes, instead of load")
-	profiles := flag.String("profile", "", "a folder for profiles of the processor time of each node, and of the client in this program; taking them costs some")
-	flag.Parse()
-	opts := options{binaries: strings.Split(*binaries, ","), shards: numbers(*shards), loads: strings.Split(*kinds, ","), callers: numbers(*callers), batch: *batch,
-		rounds: *rounds, duration: *duration, ownClient: *ownClient, idle: *idle, kills: *kills, watchers: *watchers, profiles: *profiles}
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
+	opts := options{shards: []int{1, 2, 4, 8, 16}, callers: []int{64, 256}}
+	binaries := flag.String("binary", "./ostraka", "ostraka executables to compare, comma-separated")
+	flag.Func("shards", "shard `counts` to compare (default 1,2,4,8,16)", numbers(&opts.shards))
+	kinds := flag.String("loads", "writes,reads",
+		"kinds of load: writes, reads (linearizable), stale, lease (needs OSTRAKA_LEASE_READS=true)")
+	flag.Func("callers", "`numbers` of concurrent callers (default 64,256)", numbers(&opts.callers))
+	flag.IntVar(&opts.batch, "batch", 1, "keys per call")
+	flag.IntVar(&opts.rounds, "rounds", 3, "number of rounds; medians are printed")
+	flag.DurationVar(&opts.duration, "duration", 5*time.Second, "length of one measurement")
+	flag.BoolVar(&opts.ownClient, "own-client", false, "load each build with its own bench command, to compare clients")
+	flag.DurationVar(&opts.idle, "idle", 0, "instead of throughput, measure what an idle cluster uses over this time")
+	flag.IntVar(&opts.kills, "kills", 0, "instead of throughput, measure how long writes stall after this many kills")
+	flag.IntVar(&opts.watchers, "watchers", 0, "instead of throughput, measure what this many watchers cost writes")
+	flag.StringVar(&opts.profiles, "profile", "", "write CPU profiles of the nodes and the client to this `directory`")
+	child := flag.String("child", "", "internal: run the load that this `JSON` describes")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
+	if *child != "" {
+		return runChild(ctx, *child)
+	}
+	opts.binaries, opts.loads = strings.Split(*binaries, ","), strings.Split(*kinds, ",")
+	if opts.rounds < 1 {
+		return errors.New("-rounds must be at least 1")
+	}
 	for _, l := range opts.loads {
 		if _, ok := loads[l]; !ok {
-			log.Fatalf("-loads %s: there are writes, reads, stale and lease", l)
+			return fmt.Errorf("-loads %s: want writes, reads, stale or lease", l)
 		}
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	run := sweep
 	switch {
 	case opts.idle > 0:
@@ -117,21 +123,22 @@ func Main() {
 	case opts.watchers > 0:
 		run = watcherCosts
 	}
-	if err := run(ctx, opts); err != nil {
-		log.Fatal(err)
-	}
+	return run(ctx, opts)
 }
 
-func numbers(list string) []int {
-	var all []int
-	for field := range strings.SplitSeq(list, ",") {
-		n, err := strconv.Atoi(field)
-		if err != nil || n < 1 {
-			log.Fatalf("%q is not a list of positive numbers", list)
+// numbers parses a flag that is a list of positive numbers.
+func numbers(into *[]int) func(string) error {
+	return func(list string) error {
+		*into = nil
+		for field := range strings.SplitSeq(list, ",") {
+			n, err := strconv.Atoi(field)
+			if err != nil || n < 1 {
+				return errors.New("want positive numbers, comma-separated")
+			}
+			*into = append(*into, n)
 		}
-		all = append(all, n)
+		return nil
 	}
-	return all
 }
 
 // cell is one measured combination.
@@ -158,14 +165,14 @@ func sweep(ctx context.Context, opts options) error {
 		}
 		for _, s := range subjects {
 			log.Printf("round %d of %d, %s", round+1, opts.rounds, opts.name(s))
-			err := withCluster(ctx, opts, s, func(c *cluster.Cluster) error { return measure(ctx, opts, c, s, measured) })
+			err := withCluster(ctx, opts, s, func(c *local.Cluster) error { return measure(ctx, opts, c, s, measured) })
 			if err != nil {
 				return err
 			}
 		}
 	}
 	for _, l := range opts.loads {
-		fmt.Printf("\n%s: keys a second, p99 in ms, processor time of the nodes and of the client for each in µs; medians of %d rounds\n\n| callers |", l, opts.rounds)
+		fmt.Printf("\n%s: keys per second, p99 in ms, CPU µs per key of the nodes + the client; medians of %d rounds\n\n| callers |", l, opts.rounds)
 		for _, s := range opts.subjects() {
 			fmt.Printf(" %s |", opts.name(s))
 		}
@@ -175,9 +182,9 @@ func sweep(ctx context.Context, opts options) error {
 			for _, s := range opts.subjects() {
 				outcomes := measured[cell{l, callers, s}]
 				fmt.Printf(" %.0f, %.1f, %.1f + %.1f |",
-					bench.Median(outcomes, func(o outcome) float64 { return o.OpsPerSecond }),
-					bench.Median(outcomes, func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					bench.Median(outcomes, func(o outcome) float64 { return o.each(o.nodes) }), bench.Median(outcomes, func(o outcome) float64 { return o.each(o.client) }))
+					stats.MedianOf(outcomes, func(o outcome) float64 { return o.OpsPerSecond }),
+					stats.MedianOf(outcomes, func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
+					stats.MedianOf(outcomes, func(o outcome) float64 { return o.each(o.nodes) }), stats.MedianOf(outcomes, func(o outcome) float64 { return o.each(o.client) }))
 			}
 			fmt.Println()
 		}
@@ -190,7 +197,7 @@ func (o outcome) each(all time.Duration) float64 {
 	return float64(all.Microseconds()) / float64(max(1, o.Ops))
 }
 
-func measure(ctx context.Context, opts options, c *cluster.Cluster, s subject, into map[cell][]outcome) error {
+func measure(ctx context.Context, opts options, c *local.Cluster, s subject, into map[cell][]outcome) error {
 	var d driver = ownClient{binary: s.binary, endpoints: c.Endpoints()}
 	if !opts.ownClient {
 		cl, err := client.New(ctx, c.Endpoints())
@@ -233,26 +240,10 @@ func measure(ctx context.Context, opts options, c *cluster.Cluster, s subject, i
 	return nil
 }
 
-func withCluster(ctx context.Context, opts options, s subject, use func(*cluster.Cluster) error) error {
-	dir, err := os.MkdirTemp("", "ostraka-sweep-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	started, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	binary, err := filepath.Abs(s.binary)
-	if err != nil {
-		return err
-	}
+func withCluster(ctx context.Context, opts options, s subject, use func(*local.Cluster) error) error {
 	var args []string
 	if opts.profiles != "" {
 		args = append(args, "--pprof")
 	}
-	c, err := cluster.Start(started, cluster.Options{Binary: binary, Dir: dir, Shards: s.shards, HTTP: true, ServerArgs: args})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	return use(c)
+	return local.With(ctx, local.Options{Binary: s.binary, Shards: s.shards, HTTP: true, ServerArgs: args}, use)
 }

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ostraka-db/ostraka/bench"
-	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 	"github.com/ostraka-db/ostraka/client"
 )
 
@@ -25,10 +26,10 @@ const watchersAtOnce = 64
 
 // watcherCosts prints what watchers cost writes: none, as many as asked for of keys that nobody writes, and as many of the keys that
 // are written, each of which hears of its key's writes. With one shard all of them are on one node. Each round measures the three one
-// after the other in the same cluster, every other one in reverse. The load comes from another process, `ostraka bench`.
+// after the other in the same cluster, every other one in reverse. The load comes from another process.
 func watcherCosts(ctx context.Context, opts options) error {
-	fmt.Printf("writes a second, p99 in ms, processor time of the nodes for each in µs; medians of %d rounds of %s\n\n", opts.rounds, opts.duration)
-	fmt.Printf("| shards, callers | no watchers | %d quiet ones | %d of the keys written | changes that those heard a second | begun in s |\n", opts.watchers, opts.watchers)
+	fmt.Printf("writes per second, p99 in ms, CPU µs per write of the nodes; medians of %d rounds of %s\n\n", opts.rounds, opts.duration)
+	fmt.Printf("| shards, callers | no watchers | %d on idle keys | %d on written keys | events delivered per second | seconds to start them |\n", opts.watchers, opts.watchers)
 	fmt.Println("| --- | --- | --- | --- | --- | --- |")
 	for _, s := range opts.subjects() {
 		for _, callers := range opts.callers {
@@ -40,16 +41,16 @@ func watcherCosts(ctx context.Context, opts options) error {
 				if round%2 == 1 {
 					slices.Reverse(order)
 				}
-				err := withCluster(ctx, opts, s, func(c *cluster.Cluster) error {
+				err := withCluster(ctx, opts, s, func(c *local.Cluster) error {
 					if _, err := settle(ctx, c); err != nil {
 						return err
 					}
 					// What a young cluster does first is slower, and is not measured.
-					if _, _, err := measureCrowd(ctx, opts, c, s, "none", callers); err != nil {
+					if _, _, err := measureCrowd(ctx, opts, c, "none", callers); err != nil {
 						return err
 					}
 					for _, crowd := range order {
-						o, w, err := measureCrowd(ctx, opts, c, s, crowd, callers)
+						o, w, err := measureCrowd(ctx, opts, c, crowd, callers)
 						if err != nil {
 							return err
 						}
@@ -70,23 +71,18 @@ func watcherCosts(ctx context.Context, opts options) error {
 			}
 			fmt.Printf("| %s, %d |", opts.name(s), callers)
 			for _, crowd := range crowds {
-				fmt.Printf(" %.0f, %.1f, %.1f |", bench.Median(measured[crowd], func(o outcome) float64 { return o.OpsPerSecond }),
-					bench.Median(measured[crowd], func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					bench.Median(measured[crowd], func(o outcome) float64 { return o.each(o.nodes) }))
+				fmt.Printf(" %.0f, %.1f, %.1f |", stats.MedianOf(measured[crowd], func(o outcome) float64 { return o.OpsPerSecond }),
+					stats.MedianOf(measured[crowd], func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
+					stats.MedianOf(measured[crowd], func(o outcome) float64 { return o.each(o.nodes) }))
 			}
-			slices.Sort(heard)
-			slices.Sort(begun)
-			fmt.Printf(" %.0f | %.1f |\n", heard[len(heard)/2], begun[len(begun)/2])
+			fmt.Printf(" %.0f | %.1f |\n", stats.Median(heard), stats.Median(begun))
 		}
 	}
 	return nil
 }
 
-func measureCrowd(ctx context.Context, opts options, c *cluster.Cluster, s subject, crowd string, callers int) (outcome, *watchers, error) {
-	cfg := bench.DefaultConfig()
-	cfg.Clients, cfg.Writes, cfg.Keys = callers, 1, max(opts.watchers, 1)
-	cfg.WarmUp, cfg.Duration = 0, time.Second
-	d := ownClient{binary: s.binary, endpoints: c.Endpoints()}
+func measureCrowd(ctx context.Context, opts options, c *local.Cluster, crowd string, callers int) (outcome, *watchers, error) {
+	load := childLoad{Endpoints: c.Endpoints(), Clients: callers, Keys: opts.watchers, Duration: time.Second}
 	w := &watchers{}
 	if crowd != "none" {
 		cl, err := client.New(ctx, c.Endpoints())
@@ -98,21 +94,21 @@ func measureCrowd(ctx context.Context, opts options, c *cluster.Cluster, s subje
 		if crowd == "quiet" {
 			prefix = "quiet-"
 		}
-		if err := w.begin(ctx, cl, prefix, opts.watchers, cfg.KeySize); err != nil {
+		if err := w.begin(ctx, cl, prefix, opts.watchers, bench.DefaultConfig().KeySize); err != nil {
 			return outcome{}, nil, err
 		}
 		defer w.end()
 	}
-	if _, _, err := d.run(ctx, cfg, loads["writes"]); err != nil {
+	if _, _, err := load.run(ctx); err != nil {
 		return outcome{}, nil, err
 	}
-	cfg.Duration = opts.duration
+	load.Duration = opts.duration
 	w.heard.Store(0)
 	before, err := nodesTime(c)
 	if err != nil {
 		return outcome{}, nil, err
 	}
-	result, clientTime, err := d.run(ctx, cfg, loads["writes"])
+	result, clientTime, err := load.run(ctx)
 	if err != nil {
 		return outcome{}, nil, err
 	}
@@ -121,7 +117,10 @@ func measureCrowd(ctx context.Context, opts options, c *cluster.Cluster, s subje
 		return outcome{}, nil, err
 	}
 	if crowd == "quiet" && w.heard.Load() > 0 {
-		return outcome{}, nil, fmt.Errorf("quiet watchers heard of %d changes", w.heard.Load())
+		return outcome{}, nil, fmt.Errorf("watchers of idle keys received %d events", w.heard.Load())
+	}
+	if crowd == "busy" && w.heard.Load() == 0 {
+		return outcome{}, nil, errors.New("watchers of the written keys received no events")
 	}
 	return outcome{result, after - before, clientTime}, w, nil
 }

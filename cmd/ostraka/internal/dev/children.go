@@ -19,8 +19,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/ostraka-db/ostraka/bench/cluster"
 )
 
 // ErrPort: a port cannot be used.
@@ -214,7 +212,8 @@ func (c *Children) procs() []string {
 	if _, set := os.LookupEnv("GOMAXPROCS"); set {
 		return nil
 	}
-	return []string{"GOMAXPROCS=" + strconv.Itoa(cluster.Procs(len(c.nodes)))}
+	share := (runtime.GOMAXPROCS(0) + len(c.nodes) - 1) / len(c.nodes)
+	return []string{"GOMAXPROCS=" + strconv.Itoa(share)}
 }
 
 // withoutSettings drops the settings of this process: OSTRAKA_DATA_DIR is dev's, not that of each node.
