@@ -13,9 +13,6 @@ func TestKnownBadBuilds(t *testing.T) {
 	if raceDetector {
 		t.Skip("what it builds has no race detector")
 	}
-	if testing.Short() {
-		t.Skip("builds a test binary")
-	}
 	binary := knownbadtest.Build(t)
 	var all []string
 	for bad, tests := range map[string][]string{

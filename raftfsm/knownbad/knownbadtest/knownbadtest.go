@@ -15,6 +15,9 @@ type Binary string
 // Build builds the tests of the package that is being tested.
 func Build(t testing.TB) Binary {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("builds a test binary")
+	}
 	binary := filepath.Join(t.TempDir(), "knownbad.test")
 	build := exec.Command("go", "test", "-c", "-tags", "knownbad", "-o", binary, ".")
 	if out, err := build.CombinedOutput(); err != nil {
