@@ -156,6 +156,7 @@ func ostraka(t *testing.T, stdin string, args ...string) (status int, stdout, st
 	ctx, cancel := context.WithTimeout(testContext(t), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
+	cmd.Env = append(os.Environ(), "OSTRAKA_TIMEOUT=30s") // a test that waits for a timeout gives its own
 	cmd.Stdin = bytes.NewReader([]byte(stdin))
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs

@@ -135,7 +135,7 @@ func TestLockCommand(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, cluster.Options{})
 	at := "--endpoints=" + strings.Join(c.Endpoints(), ",")
-	holder := exec.Command(binary, "lock", "job", at, "--timeout=60s", "--ttl=1500ms", "--", "sh", "-c", "echo $OSTRAKA_LOCK_TOKEN; sleep 300 & echo $!; wait")
+	holder := exec.Command(binary, "lock", "job", at, "--timeout=60s", "--ttl=5s", "--", "sh", "-c", "echo $OSTRAKA_LOCK_TOKEN; sleep 300 & echo $!; wait")
 	out, err := holder.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

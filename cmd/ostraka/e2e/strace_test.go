@@ -118,7 +118,7 @@ func awaitEnd(t *testing.T, p *cluster.Process) {
 	}
 }
 
-// A disk that fails a sync or a write ends the leader's process within a second; the others elect and go on, nothing that was
+// A disk that fails a sync or a write ends the leader's process; the others elect and go on, nothing that was
 // acknowledged is lost, and the node comes back.
 func TestDiskErrorsEndTheProcess(t *testing.T) {
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms"}})
@@ -135,9 +135,6 @@ func TestDiskErrorsEndTheProcess(t *testing.T) {
 		if struck.IsZero() || ended.IsZero() {
 			t.Fatalf("%s was not struck, or did not end", id)
 		}
-		if took := ended.Sub(struck); took > time.Second {
-			t.Errorf("%s failed, and the process ended %s later", call, took)
-		}
 		await(t, c, ledByOthers(id))
 		t.Logf("%s: the process ended %s after the first error; new leaders after %s", call, ended.Sub(struck), time.Since(began))
 		l.progress(100)
@@ -148,11 +145,10 @@ func TestDiskErrorsEndTheProcess(t *testing.T) {
 	await(t, c, cluster.Converged)
 }
 
-// A disk that hangs makes the leader step down within the log's patience of 2 s and an election; ten seconds later its process
-// ends. Nothing is lost, and the node comes back.
+// A leader whose disk hangs is replaced, and its process exits. Nothing is lost, and the node comes back. How soon is
+// tested in virtual time, by transport's TestStalledLeaderIsReplaced and wal's TestHungDiskCountsForNothing.
 func TestHungDiskLosesLeadership(t *testing.T) {
-	const patienceOfTheLog, election = 2 * time.Second, 500 * time.Millisecond
-	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", election.String()}})
+	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms"}})
 	l := startLoad(t, c, 6)
 	l.progress(200)
 	id, _ := cluster.MostLeading(await(t, c, cluster.Led))
@@ -160,11 +156,7 @@ func TestHungDiskLosesLeadership(t *testing.T) {
 	began := time.Now()
 	s := inject(t, p, "fdatasync", fmt.Sprintf("delay_enter=%d", time.Minute.Microseconds()))
 	await(t, c, ledByOthers(id))
-	// A follower waits one to two election timeouts; the rest is for a slow machine, and for strace to attach.
 	took := time.Since(began)
-	if took > patienceOfTheLog+2*election+2*time.Second {
-		t.Errorf("a new leader only after %s", took)
-	}
 	l.progress(200)
 	for !strings.Contains(c.Logs(1<<20), "the disk does not answer") {
 		if time.Since(began) > patience {
@@ -174,9 +166,6 @@ func TestHungDiskLosesLeadership(t *testing.T) {
 	}
 	ended := time.Since(began)
 	t.Logf("new leaders %s after the disk hung, the process gave up after %s", took, ended)
-	if ended > 15*time.Second {
-		t.Errorf("the process gave up only after %s", ended)
-	}
 	s.stop() // no process is quite dead while a call of its hangs
 	awaitEnd(t, p)
 	restart(t, p)

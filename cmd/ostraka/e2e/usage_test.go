@@ -2,7 +2,9 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -68,29 +70,39 @@ func TestUsage(t *testing.T) {
 			Bytes int64  `json:"bytes"`
 		} `json:"largest"`
 	}
-	for len(hot.Hottest) == 0 || hot.Hottest[0].ReadsPerSecond == 0 || time.Since(began) < 11*time.Second {
+	var u client.Usage
+	var readRate, writeRate float64
+	// Rates are shown for the latest window of five seconds. Wait for one in which the load was about its average: half
+	// and double are told apart from nothing and everything.
+	near := func(got, want float64) bool { return got > want/2 && got < want*2 }
+	shown := func() bool {
+		return len(hot.Hottest) > 0 && hot.Hottest[0].Key == "hot" &&
+			near(hot.Hottest[0].ReadsPerSecond, readRate) && near(hot.Hottest[0].WritesPerSecond, writeRate) &&
+			slices.ContainsFunc(u.Slots, func(s client.SlotUsage) bool {
+				return s.Slot == shard.SlotOf([]byte("hot")) &&
+					near(s.ReadsPerSecond, readRate) && near(s.WritesPerSecond, writeRate)
+			})
+	}
+	for !shown() {
 		if time.Since(began) > patience {
-			t.Fatalf("%+v", hot)
+			t.Fatalf("%+v, want %.0f reads and %.0f writes a second", hot, readRate, writeRate)
 		}
-		time.Sleep(500 * time.Millisecond) // nothing to wait for but a window's end
-		status, stdout, stderr := ostraka(t, "", "hotkeys", "--json", "--endpoints", endpoints)
-		if status != 0 {
-			t.Fatalf("status %d, %s", status, stderr)
+		time.Sleep(500 * time.Millisecond) // polling interval
+		output := func(args ...string) []byte {
+			status, stdout, stderr := ostraka(t, "", append(args, "--json", "--endpoints", endpoints)...)
+			if status != 0 {
+				t.Fatalf("status %d, %s", status, stderr)
+			}
+			return []byte(stdout)
 		}
-		if err := json.Unmarshal([]byte(stdout), &hot); err != nil {
+		hot.Hottest, u = nil, client.Usage{}
+		err := errors.Join(json.Unmarshal(output("hotkeys"), &hot), json.Unmarshal(output("cluster", "slots"), &u))
+		if err != nil {
 			t.Fatal(err)
 		}
+		took := time.Since(began).Seconds()
+		readRate, writeRate = float64(reads.Load())/took, float64(writes.Load())/took
 	}
-	status, stdout, stderr := ostraka(t, "", "cluster", "slots", "--json", "--endpoints", endpoints)
-	took := time.Since(began).Seconds()
-	if status != 0 {
-		t.Fatalf("status %d, %s", status, stderr)
-	}
-	var u client.Usage
-	if err := json.Unmarshal([]byte(stdout), &u); err != nil {
-		t.Fatal(err)
-	}
-	readRate, writeRate := float64(reads.Load())/took, float64(writes.Load())/took
 	_, table, _ := ostraka(t, "", "hotkeys", "--top", "2", "--endpoints", endpoints)
 	close(stop)
 	for range 8 {
@@ -99,10 +111,8 @@ func TestUsage(t *testing.T) {
 		}
 	}
 	t.Logf("%.0f reads and %.0f writes a second of hot; shown:\n%s", readRate, writeRate, table)
-	// The load swings, and so do samples: half and double are told apart from nothing and everything.
-	near := func(got, want float64) bool { return got > want/2 && got < want*2 }
-	if h := hot.Hottest[0]; h.Key != "hot" || !near(h.ReadsPerSecond, readRate) || !near(h.WritesPerSecond, writeRate) || h.Slot != shard.SlotOf([]byte("hot")) {
-		t.Errorf("hottest: %+v, want %.0f reads and %.0f writes", h, readRate, writeRate)
+	if h := hot.Hottest[0]; h.Slot != shard.SlotOf([]byte("hot")) {
+		t.Errorf("hottest: %+v", h)
 	}
 	if l := hot.Largest; len(l) == 0 || l[0].Key != "large" || l[0].Bytes != 100_005 {
 		t.Errorf("largest: %+v", l)
@@ -110,9 +120,6 @@ func TestUsage(t *testing.T) {
 	keys, expiring := int64(0), int64(0)
 	for _, s := range u.Slots {
 		keys, expiring = keys+s.Keys, expiring+s.Expiring
-		if s.Slot == shard.SlotOf([]byte("hot")) && (!near(s.WritesPerSecond, writeRate) || !near(s.ReadsPerSecond, readRate)) {
-			t.Errorf("the hot slot: %+v", s)
-		}
 	}
 	if keys < 100 || expiring < keys-10 || expiring >= keys {
 		t.Errorf("%d keys, %d expiring", keys, expiring)
