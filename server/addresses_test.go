@@ -15,6 +15,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
+	"github.com/ostraka-db/ostraka/server/internal/admin"
 )
 
 // logBuffer is a log that may be read while its node runs.
@@ -142,7 +143,7 @@ func (c *virtualCluster) addCopy(of int) int {
 func (c *virtualCluster) wantUp(ctx context.Context, i int) {
 	c.t.Helper()
 	time.Sleep(time.Minute) // virtual
-	st, err := newAdminService(c.nodes[0], nil, nil, nil).Status(ctx, &ostrakapb.StatusRequest{})
+	st, err := admin.New(c.nodes[0].control, nil, admin.Settings{}).Status(ctx, &ostrakapb.StatusRequest{})
 	mapped, _ := c.nodes[0].Map().Node(c.nodes[i].NodeID())
 	if code, body := c.readyz(i); err != nil || st.GetNodes()[i].GetState() != "up" || mapped.Address != c.configs[i].Listen || code != 200 {
 		c.t.Errorf("mapped at %s, /readyz %d %s, status %v, %v", mapped.Address, code, body, st.GetNodes(), err)

@@ -3,10 +3,8 @@ package server
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,6 +17,9 @@ import (
 	"github.com/ostraka-db/ostraka/bench/cluster"
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/server/internal/control"
+	"github.com/ostraka-db/ostraka/server/internal/identity"
 )
 
 // bootstrapNode is a real node that a test stops, wipes and starts again at the same address.
@@ -112,7 +113,17 @@ func (n *bootstrapNode) bootstrap(req *ostrakapb.BootstrapRequest) (*ostrakapb.B
 	return ostrakapb.NewAdminClient(n.conn).Bootstrap(ctx, req)
 }
 
-func (n *bootstrapNode) phase() phase { return n.node.identity.Load().Phase }
+// record reads the node's node.json.
+func (n *bootstrapNode) record() *identity.Record {
+	n.t.Helper()
+	id, err := identity.Read(disk.OS{}, n.dir)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return id
+}
+
+func (n *bootstrapNode) phase() identity.Phase { return n.record().Phase }
 
 // mustWrite writes a key by whichever node leads.
 func mustWrite(t *testing.T, nodes []*bootstrapNode) {
@@ -129,14 +140,11 @@ func mustWrite(t *testing.T, nodes []*bootstrapNode) {
 	})
 }
 
-// planFor draws up the plan as Bootstrap on a node would.
-func planFor(t *testing.T, n *bootstrapNode, req *ostrakapb.BootstrapRequest) *ostrakapb.BootstrapPlan {
+// planFor draws up the plan as Bootstrap would.
+func planFor(t *testing.T, req *ostrakapb.BootstrapRequest) *ostrakapb.BootstrapPlan {
 	t.Helper()
-	full, err := n.node.checkBootstrap(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan, err := newPlan(full, nil)
+	req.Replicas = uint32(min(DefaultReplicas, len(req.GetNodes())))
+	plan, err := control.NewPlan(req, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +155,9 @@ func planFor(t *testing.T, n *bootstrapNode, req *ostrakapb.BootstrapRequest) *o
 func carryOut(t *testing.T, nodes []*bootstrapNode, plan *ostrakapb.BootstrapPlan, steps int) {
 	t.Helper()
 	for step := range steps {
-		if err := nodes[0].node.adoptOn(t.Context(), nodes[step%len(nodes)].spec, plan, step >= len(nodes)); err != nil {
+		n := nodes[step%len(nodes)]
+		req := &ostrakapb.AdoptRequest{From: &ostrakapb.Handshake{TargetNodeId: n.spec.GetId()}, Plan: plan, Start: step >= len(nodes)}
+		if _, err := ostrakapb.NewRaftClient(n.conn).Adopt(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -162,21 +172,21 @@ func TestBootstrapCutOffAnywhere(t *testing.T) {
 		t.Run(fmt.Sprintf("after %d steps", steps), func(t *testing.T) {
 			t.Parallel()
 			nodes, req := startBlank(t, count)
-			plan := planFor(t, nodes[0], req)
+			plan := planFor(t, req)
 			carryOut(t, nodes, plan, steps)
 			for i, n := range nodes {
 				n.restart()
-				want := phaseBlank
+				want := identity.Blank
 				switch {
 				case steps > count+i:
-					want = phaseMember
+					want = identity.Member
 				case steps > i:
-					want = phaseAdopting
+					want = identity.Adopting
 				}
 				if got := n.phase(); got != want {
 					t.Errorf("n%d is %s, want %s", i+1, got, want)
 				}
-				if want != phaseMember && n.node.Host() != nil {
+				if want != identity.Member && n.node.Host() != nil {
 					t.Errorf("n%d runs replicas while it is %s", i+1, want)
 				}
 			}
@@ -195,92 +205,23 @@ func TestBootstrapCutOffAnywhere(t *testing.T) {
 	}
 }
 
-// TestNothingStartsBeforeAllHoldThePlan: one node is held up in pass 1, so that the coordinator's time runs out.
-func TestNothingStartsBeforeAllHoldThePlan(t *testing.T) {
-	t.Parallel()
-	nodes, req := startBlank(t, 3)
-	slow := nodes[2].node
-	slow.adoption.Lock()
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	_, err := ostrakapb.NewAdminClient(nodes[0].conn).Bootstrap(ctx, req)
-	for _, n := range nodes[:2] {
-		if n.phase() == phaseMember || n.node.Host() != nil {
-			t.Errorf("%s is %s while n3 is %s", n.spec.GetId(), n.phase(), nodes[2].phase())
-		}
-	}
-	slow.adoption.Unlock()
-	if err == nil {
-		t.Error("bootstrapped without n3")
-	}
-	if _, err := nodes[0].bootstrap(req); err != nil {
-		t.Fatal(err)
-	}
-	mustWrite(t, nodes)
-}
-
-// TestBootstrapNamesWhoIsAway: nodes that hang take all the time that they are given, and still the answer names them,
-// within the caller's time.
-func TestBootstrapNamesWhoIsAway(t *testing.T) {
-	t.Parallel()
-	nodes, req := startBlank(t, 2)
-	for _, id := range []string{"n3", "n4"} {
-		silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and says nothing
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer silent.Close()
-		req.Nodes = append(req.Nodes, &ostrakapb.NodeSpec{Id: id, Address: silent.Addr().String()})
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // less than helloTimeout
-	defer cancel()
-	_, err := ostrakapb.NewAdminClient(nodes[0].conn).Bootstrap(ctx, req)
-	d := detailOf(t, err)
-	if d.GetOutcome() != notDone || !strings.Contains(d.GetMessage(), "n3 at") || !strings.Contains(d.GetMessage(), "n4 at") ||
-		strings.Contains(d.GetMessage(), "n2 at") {
-		t.Errorf("%v", d)
-	}
-	if nodes[0].phase() != phaseBlank || nodes[1].phase() != phaseBlank {
-		t.Errorf("n1 is %s, n2 %s", nodes[0].phase(), nodes[1].phase())
-	}
-
-	req.Nodes = req.Nodes[:2]
-	slow := nodes[1].node
-	slow.adoption.Lock() // it greets, and then hangs
-	defer slow.adoption.Unlock()
-	ctx, cancel = context.WithTimeout(t.Context(), 4*time.Second)
-	defer cancel()
-	if _, err := ostrakapb.NewAdminClient(nodes[0].conn).Bootstrap(ctx, req); ctx.Err() != nil || !strings.Contains(err.Error(), "node n2 at") {
-		t.Errorf("a node that does not adopt: %v", err)
-	}
-}
-
-// TestBootstrappedBeforeItResumes: a node takes calls a moment before it looks where its last life left off. By then it may be a member.
-func TestBootstrappedBeforeItResumes(t *testing.T) {
-	t.Parallel()
-	nodes, _ := startMembers(t)
-	if err := nodes[0].node.resume(); err != nil {
-		t.Fatal(err)
-	}
-	mustWrite(t, nodes)
-}
-
 // TestAdoptingNodeSaysSo: between the passes a node serves nothing, and its log, its probe, its status and its
 // refusals say what is to be done.
 func TestAdoptingNodeSaysSo(t *testing.T) {
 	nodes, req := startBlank(t, 2)
-	carryOut(t, nodes, planFor(t, nodes[0], req), len(nodes))
+	carryOut(t, nodes, planFor(t, req), len(nodes))
 	n := nodes[1]
 	n.restart()
 	_, err := ostrakapb.NewKVClient(n.conn).Get(t.Context(), &ostrakapb.GetRequest{Key: []byte("k")})
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED); !strings.Contains(d.GetMessage(), "unfinished") {
 		t.Errorf("get: %v", d)
 	}
-	if why := whyNotReady(n.node); n.node.health.serving.Load() || !strings.Contains(why, "unfinished") {
-		t.Errorf("ready: %s", why)
-	}
+	soon(t, "the probe says so", func() bool {
+		state := n.node.health.state.Load()
+		return !state.ready && strings.Contains(state.problem, "unfinished")
+	})
 	st, err := ostrakapb.NewAdminClient(n.conn).Status(t.Context(), &ostrakapb.StatusRequest{})
-	if err != nil || st.GetNodes()[0].GetState() != stateAdopting {
+	if err != nil || st.GetNodes()[0].GetState() != "adopting" {
 		t.Errorf("status: %v, %v", st, err)
 	}
 	n.stop()
@@ -299,7 +240,7 @@ func TestWipedNodeIsNotBootstrappedAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes, req := startBlank(t, 3)
-			carryOut(t, nodes, planFor(t, nodes[0], req), c.steps)
+			carryOut(t, nodes, planFor(t, req), c.steps)
 			wiped := nodes[c.wiped]
 			wiped.wipe()
 			for _, asked := range nodes {
@@ -309,34 +250,10 @@ func TestWipedNodeIsNotBootstrappedAgain(t *testing.T) {
 					t.Errorf("asked %s: %s", asked.spec.GetId(), d.GetMessage())
 				}
 			}
-			if got := wiped.phase(); got != phaseBlank || wiped.node.Host() != nil {
+			if got := wiped.phase(); got != identity.Blank || wiped.node.Host() != nil {
 				t.Errorf("the wiped node is %s", got)
 			}
 		})
-	}
-}
-
-// TestBlankNodeStartsNothing: pass 2 is for those that pass 1 has reached.
-func TestBlankNodeStartsNothing(t *testing.T) {
-	nodes, req := startBlank(t, 1)
-	n, plan := nodes[0], planFor(t, nodes[0], req)
-	if _, err := n.node.adopt(plan, true); !errors.Is(err, ErrBootstrapRequest) || n.phase() != phaseBlank {
-		t.Errorf("start on a blank node: %v, now %s", err, n.phase())
-	}
-	if _, err := n.node.adopt(plan, false); err != nil {
-		t.Fatal(err)
-	}
-	other := planFor(t, n, req)
-	if _, err := n.node.adopt(other, false); !errors.Is(err, ErrAlreadyMember) {
-		t.Errorf("another plan: %v", err)
-	}
-	other.ClusterId = plan.GetClusterId()
-	other.NextReplicaId++
-	if _, err := n.node.adopt(other, true); !errors.Is(err, ErrBootstrapRequest) || n.node.Host() != nil {
-		t.Errorf("another plan under the same name: %v", err)
-	}
-	if _, err := n.bootstrap(req); err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -358,9 +275,9 @@ func TestStrangersChangeNoAddress(t *testing.T) {
 		"an invented node": {"ghost", "127.0.0.1:9", 1, ostrakapb.Reason_REASON_WRONG_CLUSTER},
 		"the node itself":  {"n1", "127.0.0.1:9", 5, ostrakapb.Reason_REASON_WRONG_CLUSTER},
 		"no address":       {"n1", "not an address", 5, ostrakapb.Reason_REASON_INVALID},
-		"a long address":   {"n1", strings.Repeat("a", addressBytesMax) + ":9", 5, ostrakapb.Reason_REASON_INVALID},
+		"a long address":   {"n1", strings.Repeat("a", identity.AddressBytesMax) + ":9", 5, ostrakapb.Reason_REASON_INVALID},
 	} {
-		hs := &ostrakapb.Handshake{Format: handshakeFormat, ClusterId: node.ClusterID(), NodeId: c.id, Address: c.address, Incarnation: c.incarnation}
+		hs := &ostrakapb.Handshake{ClusterId: node.ClusterID(), NodeId: c.id, Address: c.address, Incarnation: c.incarnation}
 		if _, err := raft.Hello(ctx, hs); err != nil {
 			t.Errorf("%s: hello: %v", name, err)
 		}
@@ -369,43 +286,14 @@ func TestStrangersChangeNoAddress(t *testing.T) {
 			t.Errorf("%s: announce: %v", name, d)
 		}
 	}
-	if book := node.book.snapshot(); len(book) != 1 || book["n1"].Address != address {
-		t.Errorf("the book says %v", book)
+	if at, _ := node.Address("n1"); at != address {
+		t.Errorf("the node takes itself to be at %s", at)
+	}
+	if at, known := node.Address("ghost"); known {
+		t.Errorf("an invented node is at %s", at)
 	}
 	if at, _ := node.Map().Node("n1"); at.Address != address {
 		t.Errorf("the map says %v", at)
-	}
-}
-
-// TestAnnouncedIncarnations: what a member is told about another may be later, but not by more than starts can be.
-func TestAnnouncedIncarnations(t *testing.T) {
-	nodes, req := startBlank(t, 2)
-	if _, err := nodes[0].bootstrap(req); err != nil {
-		t.Fatal(err)
-	}
-	n := nodes[0].node
-	hs := &ostrakapb.Handshake{NodeId: "n2", Address: "127.0.0.1:9", Incarnation: incarnationLeapMax}
-	if err := n.checkAnnounced(hs); err != nil {
-		t.Error(err)
-	}
-	hs.Incarnation = 1<<64 - 1
-	if err := n.checkAnnounced(hs); !errors.Is(err, errIncarnationLeap) {
-		t.Errorf("a leap: %v", err)
-	}
-}
-
-// Whoever reaches the port can send a bootstrap, and all that it names are greeted at once.
-func TestBootstrapOfTooManyNodes(t *testing.T) {
-	n, err := New(Config{ID: "n1", DataDir: "unused", Listen: "127.0.0.1:7400"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	req := new(ostrakapb.BootstrapRequest)
-	for i := range nodesMax + 1 {
-		req.Nodes = append(req.Nodes, &ostrakapb.NodeSpec{Id: fmt.Sprint("n", i), Address: fmt.Sprintf("host%d:7400", i)})
-	}
-	if _, err := n.Bootstrap(t.Context(), req); !errors.Is(err, ErrBootstrapRequest) {
-		t.Errorf("%d nodes: %v", len(req.Nodes), err)
 	}
 }
 
@@ -423,4 +311,63 @@ func TestDefaultShards(t *testing.T) {
 	if err != nil || made.GetShards() != 1 {
 		t.Fatalf("bootstrap by default: %v, %v", made, err)
 	}
+}
+
+// patience bounds every wait of a test: far more than anything takes, so that a slow machine fails nothing.
+const patience = 90 * time.Second
+
+// soon waits until a condition holds.
+func soon(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(patience)
+	for !holds() {
+		if time.Now().After(deadline) {
+			t.Fatalf("not within %s: %s", patience, what)
+		}
+		time.Sleep(10 * time.Millisecond) // between two looks
+	}
+}
+
+// startMembers runs a cluster of three nodes and one shard that has taken a write.
+func startMembers(t *testing.T) ([]*bootstrapNode, *ostrakapb.BootstrapRequest) {
+	t.Helper()
+	nodes, req := startBlank(t, 3)
+	if _, err := nodes[0].bootstrap(req); err != nil {
+		t.Fatal(err)
+	}
+	mustWrite(t, nodes)
+	return nodes, req
+}
+
+// metaLeader waits for a node that leads the meta group.
+func metaLeader(t *testing.T, nodes []*bootstrapNode) (lead *bootstrapNode) {
+	t.Helper()
+	soon(t, "somebody leads the meta group", func() bool {
+		for _, n := range nodes {
+			if meta := n.node.Host().Meta(); meta != nil && meta.IsLeader() {
+				lead = n
+				return true
+			}
+		}
+		return false
+	})
+	return lead
+}
+
+// allVote holds once every node runs the replicas that the map names, and all of them vote.
+func allVote(nodes []*bootstrapNode) bool {
+	for _, n := range nodes {
+		host := n.node.Host()
+		if host == nil || host.Meta() == nil || host.Meta().State() == nil {
+			return false
+		}
+		state := host.Meta().State()
+		for _, group := range state.GroupsOn(n.node.NodeID()) {
+			m, _ := state.MemberOn(group, n.node.NodeID())
+			if st := host.Standing(group, m.Replica); !m.Voter || !st.Voter || st.Joining {
+				return false
+			}
+		}
+	}
+	return true
 }

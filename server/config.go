@@ -3,26 +3,22 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
 	"net"
 	"os"
-	"regexp"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/wal"
+	"github.com/ostraka-db/ostraka/server/internal/identity"
 )
 
 // ErrConfig is wrapped by every complaint about a Config; the message names the field.
-var ErrConfig = errors.New("configuration")
+var ErrConfig = identity.ErrInvalid
 
 // Config is everything a node needs to know. Zero values take the defaults named at the fields.
 type Config struct {
@@ -107,51 +103,8 @@ const (
 // syncModes are the write-ahead log's.
 var syncModes = map[string]wal.SyncMode{SyncAlways: wal.SyncAlways, SyncInterval: wal.SyncInterval}
 
-var nodeIDPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
-
 // CheckNodeID returns an error that says what a node id may be, if id is not one.
-func CheckNodeID(id string) error {
-	if !nodeIDPattern.MatchString(id) {
-		return fmt.Errorf("%w: node id %q: want 1 to 64 letters, digits, '.', '_' or '-'", ErrConfig, id)
-	}
-	return nil
-}
-
-// addressBytesMax bounds a host:port; a host name has at most 253 bytes.
-const addressBytesMax = 256
-
-func checkAddress(field, address string) error {
-	if len(address) > addressBytesMax {
-		return fmt.Errorf("%w: %s of %d bytes: at most %d are possible", ErrConfig, field, len(address), addressBytesMax)
-	}
-	host, port, err := net.SplitHostPort(address)
-	if err != nil || port == "" {
-		return fmt.Errorf("%w: %s %q: want host:port", ErrConfig, field, address)
-	}
-	unfit := func(r rune) bool { return r == '/' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
-	if strings.ContainsFunc(host, unfit) {
-		return fmt.Errorf("%w: %s %q: not a host name", ErrConfig, field, address)
-	}
-	return nil
-}
-
-// isWildcard reports whether a host stands for all of the machine's addresses.
-func isWildcard(host string) bool {
-	host, _, _ = strings.Cut(host, "%") // an IPv6 zone
-	return host == "" || net.ParseIP(host).IsUnspecified()
-}
-
-// checkReachable wants an address that others can dial: unlike one to listen on it names a host, and a port other than 0.
-func checkReachable(field, address string) error {
-	if err := checkAddress(field, address); err != nil {
-		return err
-	}
-	host, port, _ := net.SplitHostPort(address)
-	if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 {
-		return fmt.Errorf("%w: %s %q: want the host and the number of the port that others reach", ErrConfig, field, address)
-	}
-	return nil
-}
+func CheckNodeID(id string) error { return identity.CheckNodeID(id) }
 
 // withDefaults validates the configuration once and fills in what was left out.
 func (c Config) withDefaults() (Config, error) {
@@ -161,23 +114,23 @@ func (c Config) withDefaults() (Config, error) {
 	if c.DataDir == "" {
 		return c, fmt.Errorf("%w: data-dir is not given", ErrConfig)
 	}
-	if err := checkAddress("listen", c.Listen); err != nil {
+	if err := identity.CheckAddress("listen", c.Listen); err != nil {
 		return c, err
 	}
 	if c.Advertise != "" {
-		if err := checkReachable("advertise", c.Advertise); err != nil {
+		if err := identity.CheckReachable("advertise", c.Advertise); err != nil {
 			return c, err
 		}
-	} else if host, _, _ := net.SplitHostPort(c.Listen); isWildcard(host) {
+	} else if host, _, _ := net.SplitHostPort(c.Listen); identity.IsWildcard(host) {
 		return c, fmt.Errorf("%w: listen %q names no host that others could reach: give --advertise host:port", ErrConfig, c.Listen)
 	}
 	for _, p := range c.Peers {
-		if err := checkReachable("peers", p); err != nil {
+		if err := identity.CheckReachable("peers", p); err != nil {
 			return c, err
 		}
 	}
 	if c.HTTPListen != "" {
-		if err := checkAddress("http-listen", c.HTTPListen); err != nil {
+		if err := identity.CheckAddress("http-listen", c.HTTPListen); err != nil {
 			return c, err
 		}
 	}

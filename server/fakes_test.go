@@ -59,14 +59,6 @@ func (n *fakeNode) Sync() string               { return SyncAlways }
 func (n *fakeNode) LostReplicas() map[shard.ID]shard.ReplicaID   { return n.lost }
 func (n *fakeNode) Replaced(_ shard.ID, id shard.ReplicaID) bool { return id == n.replaced }
 
-func (n *fakeNode) Replace(context.Context, *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
-	return nil, raftfsm.ErrNotSpared
-}
-
-func (n *fakeNode) Verify(context.Context, *ostrakapb.VerifyRequest) (*ostrakapb.VerifyResponse, error) {
-	return nil, raftfsm.ErrNoAudit
-}
-
 func (n *fakeNode) Address(id shard.NodeID) (string, bool) {
 	return fmt.Sprintf("%s.test:7400", id), true
 }
@@ -76,10 +68,6 @@ func (n *fakeNode) PeerConn(id shard.NodeID) (*grpc.ClientConn, error) {
 		return c, nil
 	}
 	return nil, errNoConn
-}
-
-func (n *fakeNode) Bootstrap(context.Context, *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapResponse, error) {
-	return nil, fmt.Errorf("%w: as the test wants", ErrAlreadyMember)
 }
 
 // testMap has nodes n1, n2, n3 and shards 1..4 on all three.
@@ -149,7 +137,7 @@ func newFakeReplica(id shard.ID, ranges []shard.Range) *fakeReplica {
 	s.SetTime(1_000_000)
 	history := store.NewHistory(1 << 20)
 	s.KeepHistory(history)
-	return &fakeReplica{store: s, history: history, ended: make(chan struct{}), leader: "n1", status: raftfsm.Status{Shard: id, Replica: shard.ReplicaID(3*id - 2), Role: roleLeader,
+	return &fakeReplica{store: s, history: history, ended: make(chan struct{}), leader: "n1", status: raftfsm.Status{Shard: id, Replica: shard.ReplicaID(3*id - 2), Role: "leader",
 		Leader: "n1", Term: 2, Commit: 10, Applied: 9, Last: 11, Voter: true, Restarts: 1, Keys: 3, Bytes: 100}}
 }
 
@@ -342,7 +330,6 @@ type fakeServer struct {
 	watches  *watchHubs
 	conn     *grpc.ClientConn
 	kv       ostrakapb.KVClient
-	admin    ostrakapb.AdminClient
 }
 
 func serve(t testing.TB, node *fakeNode) *fakeServer {
@@ -352,20 +339,19 @@ func serve(t testing.TB, node *fakeNode) *fakeServer {
 		f.replicas = newFakeReplicas(node.m)
 	}
 	f.grpc = grpc.NewServer(serverOptions(node, f.metrics, slog.New(slog.NewTextHandler(io.Discard, nil)))...)
-	kv, admin := newKVService(node), newAdminService(node, node, node, node)
-	kv.replicas, admin.replicas = f.replicas, f.replicas
+	kv := newKVService(node)
+	kv.replicas = f.replicas
 	kv.durations = newOpDurations(f.metrics.requests)
 	f.stopping, f.watches = kv.stopping, kv.watches
 	var background sync.WaitGroup
 	kv.watches.goes = background.Go
 	ostrakapb.RegisterKVServer(f.grpc, kv)
-	ostrakapb.RegisterAdminServer(f.grpc, admin)
 	f.health.register(f.grpc)
 	listener := bufconn.Listen(1 << 20)
 	served := make(chan error, 1)
 	go func() { served <- f.grpc.Serve(withAnswerRoom(listener)) }()
 	f.conn = dial(t, listener)
-	f.kv, f.admin = ostrakapb.NewKVClient(f.conn), ostrakapb.NewAdminClient(f.conn)
+	f.kv = ostrakapb.NewKVClient(f.conn)
 	t.Cleanup(func() {
 		f.grpc.Stop()
 		if err := <-served; err != nil {

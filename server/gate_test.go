@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -86,7 +87,7 @@ func TestCallsMax(t *testing.T) {
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_OVERLOADED); d.GetOutcome() != notDone || d.GetRetryAfterMs() == 0 || !strings.Contains(err.Error(), "calls_max is 1") {
 		t.Errorf("%v: %v", err, d)
 	}
-	if _, err := f.admin.Map(t.Context(), &ostrakapb.MapRequest{}); err != nil {
+	if _, err := grpc_health_v1.NewHealthClient(f.conn).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{}); err != nil {
 		t.Errorf("an operator's call meanwhile: %v", err)
 	}
 	close(leave)
@@ -152,7 +153,7 @@ func TestCallsAreCounted(t *testing.T) {
 func sample(t *testing.T, m *metrics, line string) float64 {
 	t.Helper()
 	page := httptest.NewRecorder()
-	newHTTPHandler(nil, newHealthService(), m, false).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	newHTTPHandler(newHealthService(), m, false).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for got := range strings.Lines(page.Body.String()) {
 		if text, found := strings.CutPrefix(got, line+" "); found {
 			value, err := strconv.ParseFloat(strings.TrimSpace(text), 64)

@@ -9,16 +9,20 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
 
-// healthService tells load balancers and probes, by the gRPC health protocol, what this node serves. Admin and
-// Raft serve as soon as there is a port, blank or not. KV, and with it the node as a whole (the service
-// named ""), serves from setServing(true) to setServing(false).
+// readiness is whether the node should get traffic, and what is wrong with it. A node that is ready may have a problem.
+type readiness struct {
+	ready   bool
+	problem string
+}
+
+// healthService implements the gRPC health protocol. Admin and Raft serve as soon as the port is open. KV, and the
+// node as a whole (the service named ""), serve while the node is ready.
 type healthService struct {
 	*health.Server
-	serving atomic.Bool
-	// problem is what /readyz says beside the status; empty: nothing.
-	problem atomic.Pointer[string]
+	state atomic.Pointer[readiness]
 	// over ends with shutdown.
 	over context.Context
 	end  context.CancelFunc
@@ -27,7 +31,7 @@ type healthService struct {
 func newHealthService() *healthService {
 	h := &healthService{Server: health.NewServer()}
 	h.over, h.end = context.WithCancel(context.Background())
-	h.setServing(false)
+	h.report(false, reqerr.ErrStarting.Error())
 	for _, always := range []string{ostrakapb.Admin_ServiceDesc.ServiceName, ostrakapb.Raft_ServiceDesc.ServiceName} {
 		h.SetServingStatus(always, grpc_health_v1.HealthCheckResponse_SERVING)
 	}
@@ -38,13 +42,9 @@ func (h *healthService) register(s grpc.ServiceRegistrar) {
 	grpc_health_v1.RegisterHealthServer(s, h)
 }
 
-// setServing says whether the node takes calls on keys: once it is bootstrapped and ready, until it drains.
-func (h *healthService) setServing(serving bool) { h.report(serving, "") }
-
-// report is setServing with a description of what is wrong, which a node that serves may have too.
+// report sets the node's readiness, for gRPC health and /readyz alike.
 func (h *healthService) report(serving bool, problem string) {
-	h.problem.Store(&problem)
-	h.serving.Store(serving)
+	h.state.Store(&readiness{serving, problem})
 	state := grpc_health_v1.HealthCheckResponse_NOT_SERVING
 	if serving {
 		state = grpc_health_v1.HealthCheckResponse_SERVING
@@ -55,7 +55,7 @@ func (h *healthService) report(serving bool, problem string) {
 
 // shutdown says for good that nothing serves any more, and ends the streams of those who watch.
 func (h *healthService) shutdown() {
-	h.serving.Store(false)
+	h.report(false, reqerr.ErrDraining.Error())
 	h.Shutdown()
 	h.end()
 }

@@ -26,13 +26,13 @@ func TestHealth(t *testing.T) {
 		}
 	}
 	check("blank", unhealthy, healthy)
-	f.health.setServing(true)
+	f.health.report(true, "")
 	check("ready", healthy, healthy)
-	f.health.setServing(false)
+	f.health.report(false, "")
 	check("draining", unhealthy, healthy)
-	f.health.setServing(true)
+	f.health.report(true, "")
 	f.health.shutdown()
-	f.health.setServing(true)
+	f.health.report(true, "")
 	check("over", unhealthy, unhealthy)
 }
 
@@ -46,7 +46,7 @@ func TestWatchersDoNotHoldUpTheEnd(t *testing.T) {
 	if first, err := stream.Recv(); err != nil || first.GetStatus() != unhealthy {
 		t.Fatalf("%v, %v", first, err)
 	}
-	f.health.setServing(true)
+	f.health.report(true, "")
 	if next, err := stream.Recv(); err != nil || next.GetStatus() != healthy {
 		t.Fatalf("%v, %v", next, err)
 	}

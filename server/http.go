@@ -34,7 +34,7 @@ func newHTTPServer(handler http.Handler) *http.Server {
 //	/livez         200 while the process answers at all: restart it otherwise
 //	/readyz        200 while the node reaches a majority and its replicas are healthy: send it traffic
 //	/debug/pprof/  profiles, only where asked for: they slow the node down and show its insides
-func newHTTPHandler(node nodeView, health *healthService, m *metrics, profiles bool) http.Handler {
+func newHTTPHandler(health *healthService, m *metrics, profiles bool) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
 		Registry: m.registry, Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax}))
@@ -42,13 +42,10 @@ func newHTTPHandler(node nodeView, health *healthService, m *metrics, profiles b
 		answerProbe(w, http.StatusOK, "alive")
 	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		switch serving, problem := health.serving.Load(), *health.problem.Load(); {
-		case serving:
-			answerProbe(w, http.StatusOK, strings.TrimSpace("ready\n"+problem))
-		case problem != "" && !node.Draining() && !node.Superseded():
-			answerProbe(w, http.StatusServiceUnavailable, problem)
-		default:
-			answerProbe(w, http.StatusServiceUnavailable, whyNotReady(node))
+		if state := health.state.Load(); state.ready {
+			answerProbe(w, http.StatusOK, strings.TrimSpace("ready\n"+state.problem))
+		} else {
+			answerProbe(w, http.StatusServiceUnavailable, state.problem)
 		}
 	})
 	if profiles {
@@ -66,20 +63,4 @@ func answerProbe(w http.ResponseWriter, code int, text string) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
 	fmt.Fprintln(w, text)
-}
-
-func whyNotReady(node nodeView) string {
-	if node.Draining() {
-		return "this node is shutting down"
-	}
-	if node.Superseded() {
-		return "this node was replaced, and its data directory is out of date"
-	}
-	if len(node.LostReplicas()) > 0 {
-		return "a replica on this node is damaged, and is to be replaced: `ostraka cluster status` shows which"
-	}
-	if node.Host() != nil {
-		return "replicas on this node are starting, or catching up"
-	}
-	return whyNoMap(node).Error()
 }

@@ -34,10 +34,10 @@ func fetch(t *testing.T, s *httptest.Server, method, path string) (int, string) 
 	return resp.StatusCode, string(body)
 }
 
-func serveHTTP(t *testing.T, node nodeView, health *healthService, m *metrics, profiles bool) *httptest.Server {
+func serveHTTP(t *testing.T, health *healthService, m *metrics, profiles bool) *httptest.Server {
 	t.Helper()
 	s := httptest.NewUnstartedServer(nil)
-	s.Config = newHTTPServer(newHTTPHandler(node, health, m, profiles))
+	s.Config = newHTTPServer(newHTTPHandler(health, m, profiles))
 	s.Start()
 	t.Cleanup(s.Close)
 	return s
@@ -45,18 +45,18 @@ func serveHTTP(t *testing.T, node nodeView, health *healthService, m *metrics, p
 
 func TestProbes(t *testing.T) {
 	node, health := newFakeNode(t), newHealthService()
-	s := serveHTTP(t, node, health, newMetrics(node), false)
+	s := serveHTTP(t, health, newMetrics(node), false)
 	for _, step := range []struct {
 		name   string
 		change func()
 		code   int
 		says   string
 	}{
-		{"blank", func() { node.clusterID = "" }, 503, "bootstrap"},
-		{"adopting", func() { node.clusterID, node.adopting = "c1", true }, 503, "unfinished"},
-		{"starting", func() { node.adopting = false }, 503, "starting"},
-		{"ready", func() { health.setServing(true) }, 200, "ready"},
-		{"draining", func() { health.setServing(false); node.draining = true }, 503, "shutting down"},
+		{"starting", func() {}, 503, "starting"},
+		{"blank", func() { health.report(false, "no cluster") }, 503, "no cluster"},
+		{"ready", func() { health.report(true, "") }, 200, "ready"},
+		{"degraded", func() { health.report(true, "shard 2 is down") }, 200, "ready\nshard 2 is down"},
+		{"draining", health.shutdown, 503, "shutting down"},
 	} {
 		step.change()
 		if code, body := fetch(t, s, "GET", "/readyz"); code != step.code || !strings.Contains(body, step.says) {
@@ -73,8 +73,8 @@ func TestProbes(t *testing.T) {
 
 func TestProfilesOnlyWhereAskedFor(t *testing.T) {
 	node := newFakeNode(t)
-	without := serveHTTP(t, node, newHealthService(), newMetrics(node), false)
-	with := serveHTTP(t, node, newHealthService(), newMetrics(node), true)
+	without := serveHTTP(t, newHealthService(), newMetrics(node), false)
+	with := serveHTTP(t, newHealthService(), newMetrics(node), true)
 	for _, path := range []string{"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/goroutine?debug=1"} {
 		if code, _ := fetch(t, without, "GET", path); code != 404 {
 			t.Errorf("%s without: %d", path, code)
@@ -103,7 +103,7 @@ func TestMetricsPage(t *testing.T) {
 	if _, err := f.kv.Set(t.Context(), &ostrakapb.SetRequest{Key: []byte("k")}); err != nil {
 		t.Fatal(err)
 	}
-	code, page := fetch(t, serveHTTP(t, f.node, f.health, f.metrics, false), "GET", "/metrics")
+	code, page := fetch(t, serveHTTP(t, f.health, f.metrics, false), "GET", "/metrics")
 	if code != 200 {
 		t.Fatalf("%d: %s", code, page)
 	}

@@ -71,7 +71,7 @@ func TestServicesOverRealReplicas(t *testing.T) {
 		t.Errorf("map: %v, %v", m, err)
 	}
 	st, err := admin.Status(ctx, &ostrakapb.StatusRequest{})
-	if err != nil || len(st.GetShards()) != 3 || st.GetShards()[0].GetLeader() != "n1" || st.GetNodes()[0].GetState() != stateUp {
+	if err != nil || len(st.GetShards()) != 3 || st.GetShards()[0].GetLeader() != "n1" || st.GetNodes()[0].GetState() != "up" {
 		t.Errorf("status: %v, %v", st, err)
 	}
 	var held uint64

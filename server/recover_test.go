@@ -13,6 +13,8 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/server/internal/recovery"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -39,7 +41,7 @@ func mustRecover(t *testing.T, steps int, dirs ...string) *Recovery {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, step := range r.steps() {
+	for i, step := range recovery.Steps(r) {
 		if i == steps {
 			break
 		}
@@ -86,7 +88,7 @@ func TestRecoveryCutOffAnywhere(t *testing.T) {
 	}
 	originals := []string{nodes[0].dir, nodes[1].dir}
 	whole := mustRecover(t, 0, copyDirs(t, originals...)...)
-	steps := len(whole.steps())
+	steps := len(recovery.Steps(whole))
 	if steps < 8 {
 		t.Fatalf("%d steps", steps)
 	}
@@ -99,7 +101,7 @@ func TestRecoveryCutOffAnywhere(t *testing.T) {
 			dirs := copyDirs(t, originals...)
 			begun := mustRecover(t, cut, dirs...)
 			for i, dir := range dirs {
-				err := refuseUnfinishedRecovery(begun.files, dir)
+				err := recovery.CheckFinished(disk.OS{}, dir)
 				if under := cut > i && cut <= steps-len(dirs)+i; under != errors.Is(err, ErrRecoveryUnfinished) {
 					t.Errorf("node %d: %v", i, err)
 				}
@@ -282,7 +284,7 @@ func TestRecoverBehindAReplacement(t *testing.T) {
 		_, err := ostrakapb.NewAdminClient(metaLeader(t, nodes).conn).Replace(ctx, &ostrakapb.ReplaceRequest{Node: "n1", Shard: &one})
 		return err
 	})
-	soon(t, "the fresh one votes", func() bool { return allVote(nodes) && nodes[0].node.identity.Load().Replicas[1].ID != 0 })
+	soon(t, "the fresh one votes", func() bool { return allVote(nodes) && nodes[0].record().Replicas[1].ID != 0 })
 	anywhere := func(do func(ostrakapb.KVClient) error) {
 		whenLed(ctx, t, func() (err error) {
 			for _, n := range nodes {
@@ -301,8 +303,8 @@ func TestRecoverBehindAReplacement(t *testing.T) {
 		got, err := ostrakapb.NewKVClient(nodes[0].conn).Get(ctx, &ostrakapb.GetRequest{Key: []byte("late"), Level: ostrakapb.ReadLevel_READ_LEVEL_STALE})
 		return err == nil && got.GetFound()
 	})
-	meta, _ := nodes[0].state().MemberOn(shard.MetaGroup, "n1")
-	fresh := nodes[0].node.identity.Load().Replicas[1].ID
+	meta, _ := nodes[0].node.Host().Meta().State().MemberOn(shard.MetaGroup, "n1")
+	fresh := nodes[0].record().Replicas[1].ID
 	for _, n := range nodes {
 		n.stop()
 	}

@@ -13,6 +13,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -93,7 +94,7 @@ var statusTable = []statusRow{
 	{is: raftfsm.ErrBadMeta, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: reqerr.ErrUnsupported, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: ostrakapb.ErrMapFormat, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
-	{is: errTooOld, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
+	{is: control.ErrTooOld, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: store.ErrOpUnknown, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 
 	{is: ErrAlreadyMember, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_ALREADY_MEMBER, outcome: notDone},
@@ -104,7 +105,7 @@ var statusTable = []statusRow{
 	{is: transport.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrStranger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongNode, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
-	{is: errIncarnationLeap, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "incarnation"},
+	{is: control.ErrIncarnationLeap, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "incarnation"},
 	{is: transport.ErrFormat, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: transport.ErrMalformed, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "frame"},
 	{is: transport.ErrOldIncarnation, code: codes.Aborted, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
@@ -168,12 +169,6 @@ func (e explainer) explain(err error) (codes.Code, *ostrakapb.ErrorDetail) {
 	return row.code, e.detailOf(row, err)
 }
 
-// unknownMethod holds for the answer of a node that is too old for a call.
-func unknownMethod(err error) bool {
-	s := status.Convert(err)
-	return s.Code() == codes.Unimplemented && len(s.Details()) == 0
-}
-
 func rowOf(err error) (row statusRow, known bool) {
 	for _, row := range statusTable {
 		if errors.Is(err, row.is) {
@@ -219,8 +214,8 @@ func describeRow(row statusRow, err error) *ostrakapb.ErrorDetail {
 	if f, ok := errors.AsType[*reqerr.FieldError](err); ok {
 		d.Field, d.Message = f.Field, strings.Replace(d.Message, f.Error(), f.Problem, 1) // who shows the one names the other
 	}
-	if n, ok := errors.AsType[*nodeError](err); ok {
-		d.Node = string(n.node)
+	if n, ok := errors.AsType[*control.NodeError](err); ok {
+		d.Node = string(n.Node)
 	}
 	if c, ok := errors.AsType[*crossSlotError](err); ok {
 		d.Keys = c.keys()

@@ -147,7 +147,7 @@ func TestLeadersStayAtRest(t *testing.T) {
 				c.bootstrap(ctx, 1)
 				c.set(ctx, "k")
 				time.Sleep(30 * election) // virtual: the preferred leader takes over
-				group := c.nodes[0].membership.Load().host.Groups()[0]
+				group := c.nodes[0].Host().Groups()[0]
 				before := group.Status().Term
 				time.Sleep(100 * election)
 				if after := group.Status().Term; after != before {
@@ -209,7 +209,7 @@ func TestReadyOnceCaughtUp(t *testing.T) {
 			c.network.ChangeBoth("n3", id, func(l *simnet.Link) { l.Delay = 100 * time.Millisecond })
 		}
 		c.run(2)
-		for !c.nodes[2].health.serving.Load() {
+		for !c.nodes[2].health.state.Load().ready {
 			time.Sleep(time.Millisecond) // virtual
 		}
 		g, _ := c.nodes[2].Host().Group(1)

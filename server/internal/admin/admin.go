@@ -1,0 +1,84 @@
+// Package admin serves the gRPC Admin service: it reports the cluster's map, status and usage.
+//
+// A report on the whole cluster is merged from each node's own part. Unlike KV, the service answers on blank and
+// draining nodes too. Methods that change the cluster's membership or settings are passed to package control.
+package admin
+
+import (
+	"context"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/control"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Node is what the service reports on. Any goroutine may call it.
+type Node interface {
+	control.Peers
+	reqerr.Phase
+	// Map and Host are nil while the node is blank or starting.
+	Map() *shard.Map
+	Host() *raftfsm.Host
+	Draining() bool
+	Superseded() bool
+	Incarnation() uint64
+	FormatLevel() uint32
+	Eviction() raftfsm.Eviction
+	MetaLeader() shard.NodeID
+	Address(shard.NodeID) (string, bool)
+	Replaced(shard.ID, shard.ReplicaID) bool
+	ReplicaStatuses() []raftfsm.Status
+	LeaderHints() []*ostrakapb.LeaderHint
+}
+
+// Operations are the methods of the service that change or check the cluster. *control.Node implements them.
+type Operations interface {
+	Bootstrap(context.Context, *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapResponse, error)
+	Replace(context.Context, *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error)
+	Verify(context.Context, *ostrakapb.VerifyRequest) (*ostrakapb.VerifyResponse, error)
+	Upgrade(context.Context, *ostrakapb.UpgradeRequest) (*ostrakapb.UpgradeResponse, error)
+	Configure(context.Context, *ostrakapb.ConfigureRequest) (*ostrakapb.ConfigureResponse, error)
+}
+
+// Settings are the parts of a node's configuration that it reports.
+type Settings struct {
+	Build, Sync string
+	Limits      store.Limits
+}
+
+// unimplemented is embedded one level deeper than Operations, whose methods therefore take precedence.
+type unimplemented struct {
+	ostrakapb.UnimplementedAdminServer
+}
+
+// Service implements ostrakapb.AdminServer.
+type Service struct {
+	unimplemented
+	Operations
+	node     Node
+	settings Settings
+}
+
+// New returns the service of a node.
+func New(node Node, operations Operations, settings Settings) *Service {
+	return &Service{Operations: operations, node: node, settings: settings}
+}
+
+// Map implements ostrakapb.AdminServer.
+func (s *Service) Map(_ context.Context, r *ostrakapb.MapRequest) (*ostrakapb.MapResponse, error) {
+	m := s.node.Map()
+	if m == nil {
+		return nil, reqerr.NoMap(s.node)
+	}
+	answer := &ostrakapb.MapResponse{
+		ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(), Leaders: s.node.LeaderHints(),
+		KeyBytesMax: int64(s.settings.Limits.KeyBytesMax), ValueBytesMax: int64(s.settings.Limits.ValueBytesMax),
+	}
+	if r.GetKnownEpoch() < uint64(m.Epoch()) {
+		answer.Map = ostrakapb.EncodeMap(m)
+	}
+	return answer, nil
+}

@@ -1,0 +1,194 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/control"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// States of a node, as NodeStatus gives them.
+const (
+	stateUp          = "up"
+	stateBlank       = "blank"
+	stateAdopting    = "adopting"
+	stateStarting    = "starting"
+	stateDraining    = "draining"
+	stateUnreachable = "unreachable"
+	stateSuperseded  = "superseded"
+)
+
+// States of a replica, as ReplicaStatus gives them.
+const (
+	replicaOK         = "ok"
+	replicaCatchingUp = "catching up"
+	replicaDamaged    = "damaged"
+	replicaReplaced   = "being replaced"
+)
+
+const roleLeader = "leader"
+
+// behindMax is how many entries a replica may lack of what another has applied, and be ok. Writes wait for one that lacks more, once
+// they can't do without it.
+const behindMax = 1024
+
+// Status implements ostrakapb.AdminServer. What the whole cluster says is merged from every node's own part,
+// and is no consistent picture: each node answered at its own moment.
+func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostrakapb.StatusResponse, error) {
+	m := s.node.Map()
+	if m == nil || r.GetLocal() {
+		return s.local(m), nil
+	}
+	parts := control.AskEach(ctx, s.node, m, func() *ostrakapb.StatusResponse { return s.local(m) },
+		func(ctx context.Context, conn *grpc.ClientConn, node shard.NodeID) (*ostrakapb.StatusResponse, error) {
+			return control.LocalStatus(ctx, conn, node, s.node.ClusterID())
+		})
+	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), Epoch: uint64(m.Epoch()),
+		FormatLevel: s.node.FormatLevel(), MetaLeader: string(s.node.MetaLeader()), Eviction: s.node.Eviction().String()}
+	shards := describeShards(m)
+	for i, described := range m.Nodes() {
+		answer.Nodes = append(answer.Nodes, nodeOf(parts[i], described))
+		for _, part := range parts[i].GetShards() {
+			if whole := shards[shard.ID(part.GetId())]; whole != nil {
+				whole.Replicas = append(whole.Replicas, part.GetReplicas()...)
+				whole.Alarm = cmp.Or(whole.Alarm, part.GetAlarm()) // of the leader, or one that was
+				whole.ClockStepMs = max(whole.ClockStepMs, part.GetClockStepMs())
+			}
+		}
+	}
+	for _, described := range m.Shards() {
+		whole := shards[described.ID]
+		for _, r := range described.Replicas {
+			told := func(st *ostrakapb.ReplicaStatus) bool { return st.GetNode() == string(r.Node) }
+			if !slices.ContainsFunc(whole.Replicas, told) {
+				whole.Replicas = append(whole.Replicas, &ostrakapb.ReplicaStatus{Shard: whole.Id, Replica: uint64(r.ID), Node: string(r.Node), Voter: r.Voter})
+			}
+		}
+		summarize(whole)
+		answer.Shards = append(answer.Shards, whole)
+	}
+	return answer, nil
+}
+
+// local is this node's part. m is nil while the node is blank or starting.
+func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
+	self := s.node.NodeID()
+	address, _ := s.node.Address(self)
+	node := &ostrakapb.NodeStatus{Id: string(self), Address: address, State: stateUp, Build: s.settings.Build,
+		Incarnation: s.node.Incarnation(), FormatLevel: s.node.FormatLevel(), FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync}
+	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(),
+		MetaLeader: string(s.node.MetaLeader()), Nodes: []*ostrakapb.NodeStatus{node}}
+	switch {
+	case s.node.Draining():
+		node.State = stateDraining
+	case s.node.Superseded():
+		node.State = stateSuperseded
+	case answer.ClusterId == "":
+		node.State = stateBlank
+	case s.node.Adopting():
+		node.State = stateAdopting
+	case m == nil: // it reads its log
+		node.State = stateStarting
+	}
+	if m == nil {
+		return answer
+	}
+	answer.Epoch, answer.Eviction = uint64(m.Epoch()), s.node.Eviction().String()
+	if host := s.node.Host(); host != nil {
+		use := host.Memory()
+		node.MemoryBytes, node.MemoryLimitBytes, node.MemoryOver = uint64(use.Used), uint64(use.Limit), use.Over
+	}
+	if described, ok := m.Node(self); ok {
+		node.Zone = described.Zone
+	}
+	shards := describeShards(m)
+	for _, st := range s.node.ReplicaStatuses() {
+		if st.Shard == shard.MetaGroup {
+			node.MetaReplica, node.MetaReplicaId = s.replicaState(st, len(m.Nodes()) <= raftfsm.MetaVotersMax), uint64(st.Replica)
+			continue
+		}
+		part := shards[st.Shard]
+		if part == nil {
+			part = &ostrakapb.ShardStatus{Id: uint32(st.Shard)}
+		}
+		part.Replicas, part.Alarm = []*ostrakapb.ReplicaStatus{s.replicaStatus(st)}, st.Alarm
+		part.ClockStepMs = st.ClockStep.Milliseconds()
+		summarize(part)
+		part.Leader = string(st.Leader) // a follower believes in one too
+		answer.Shards = append(answer.Shards, part)
+	}
+	return answer
+}
+
+func (s *Service) replicaStatus(st raftfsm.Status) *ostrakapb.ReplicaStatus {
+	return &ostrakapb.ReplicaStatus{Shard: uint32(st.Shard), Replica: uint64(st.Replica), Node: string(s.node.NodeID()), Role: st.Role,
+		Term: st.Term, CommitIndex: st.Commit, AppliedIndex: st.Applied, SnapshotIndex: st.Snapshot, Voter: st.Voter,
+		Keys: st.Keys, Bytes: st.Bytes, Checksum: st.Checksum, State: s.replicaState(st, true)}
+}
+
+// replicaState names how a replica stands. votes: it is to have a vote, as all have but in the meta group of a large cluster.
+func (s *Service) replicaState(st raftfsm.Status, votes bool) string {
+	switch {
+	case st.Lost:
+		return replicaDamaged
+	case s.node.Replaced(st.Shard, st.Replica):
+		return replicaReplaced
+	case st.Joining || votes && !st.Voter:
+		return replicaCatchingUp
+	}
+	return replicaOK
+}
+
+// describeShards returns what the map says of each shard.
+func describeShards(m *shard.Map) map[shard.ID]*ostrakapb.ShardStatus {
+	all := make(map[shard.ID]*ostrakapb.ShardStatus, len(m.Shards()))
+	for _, described := range m.Shards() {
+		st := &ostrakapb.ShardStatus{Id: uint32(described.ID), Slots: uint32(described.Slots()), Preferred: string(described.Preferred)}
+		for _, r := range described.Ranges {
+			st.Ranges = append(st.Ranges, r.String())
+		}
+		all[described.ID] = st
+	}
+	return all
+}
+
+// summarize draws a shard's figures from its replicas: the leader is the one of the newest term, keys and bytes
+// are the leader's or, while none leads, those of the replica that has applied most. Who lacks much of what that one has is catching up,
+// as after a restart.
+func summarize(st *ostrakapb.ShardStatus) {
+	slices.SortFunc(st.Replicas, func(a, b *ostrakapb.ReplicaStatus) int { return cmp.Compare(a.GetReplica(), b.GetReplica()) })
+	var leader, newest *ostrakapb.ReplicaStatus
+	for _, r := range st.Replicas {
+		st.Term = max(st.Term, r.GetTerm())
+		if r.GetRole() == roleLeader && (leader == nil || r.GetTerm() > leader.GetTerm()) {
+			leader = r
+		}
+		if newest == nil || r.GetAppliedIndex() > newest.GetAppliedIndex() {
+			newest = r
+		}
+	}
+	for _, r := range st.Replicas {
+		if r.GetState() == replicaOK && r.GetAppliedIndex()+behindMax < newest.GetAppliedIndex() {
+			r.State = replicaCatchingUp
+		}
+	}
+	if leader != nil {
+		st.Leader, newest = leader.GetNode(), leader
+	}
+	st.Keys, st.Bytes = newest.GetKeys(), newest.GetBytes()
+}
+
+// nodeOf is a node's own account, or what the map says of one that gave none.
+func nodeOf(part *ostrakapb.StatusResponse, described shard.Node) *ostrakapb.NodeStatus {
+	if part == nil {
+		return &ostrakapb.NodeStatus{Id: string(described.ID), Address: described.Address, Zone: described.Zone,
+			State: stateUnreachable, Incarnation: described.Incarnation}
+	}
+	return part.GetNodes()[0]
+}

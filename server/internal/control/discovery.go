@@ -1,0 +1,191 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/identity"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// setAddress settles the address that the node is configured with. A host name stays a name.
+func (n *Node) setAddress(bound net.Addr) error {
+	configured := n.cfg.Advertise
+	if configured == "" {
+		host, _, _ := net.SplitHostPort(n.cfg.Listen)
+		_, port, _ := net.SplitHostPort(bound.String())
+		configured = net.JoinHostPort(host, port)
+	}
+	n.configured = configured
+	// Earlier builds advertised the bound IP. If the cluster was made with that, it may not be able to resolve the name.
+	if id := n.identity.Load(); id.Joined == nil && configured != bound.String() && id.PlannedAddress() == bound.String() {
+		if err := n.identity.Update(func(id *identity.Record) error { id.Join(configured); return nil }); err != nil {
+			return err
+		}
+	}
+	n.book.setSelf(n.advertisedAddress(), n.Incarnation())
+	return nil
+}
+
+// advertisedAddress is where others reach this node: Advertise if that is given, else the address under which it
+// joined its cluster, for as long as Listen stays what it was then, else Listen.
+func (n *Node) advertisedAddress() string {
+	if joined := n.identity.Load().Joined; n.cfg.Advertise == "" && joined != nil && joined.Configured == n.configured {
+		return joined.Address
+	}
+	return n.configured
+}
+
+// handshake tells others who this node is.
+func (n *Node) handshake(target shard.NodeID) *ostrakapb.Handshake {
+	return &ostrakapb.Handshake{Format: handshakeFormat, ClusterId: n.ClusterID(), NodeId: string(n.cfg.ID),
+		Address: n.advertisedAddress(), Incarnation: n.Incarnation(), TargetNodeId: string(target)}
+}
+
+// discover goes on as long as the node lives: it says hello to the seeds and to every node it can't hear, and
+// tells the meta group where this node listens, until both need it no more. Whom it finds without data, the leader of the
+// meta group takes back.
+func (n *Node) discover() {
+	const beat = time.Second
+	for {
+		if m := n.membership.Load(); m != nil {
+			n.announce(m)
+			if !n.hearsAll() {
+				n.greetAll()
+			}
+			n.reclaimIdentity()
+			n.takeBackAll(m)
+		} else if len(n.cfg.Peers) > 0 && n.identity.Load().Phase == identity.Blank {
+			n.seekCluster()
+		}
+		if !n.pause(beat + time.Duration(rand.Int64N(int64(beat/4)))) {
+			return
+		}
+	}
+}
+
+// pause lets time pass; false: the node's life ended meanwhile.
+func (n *Node) pause(d time.Duration) bool {
+	over := time.NewTimer(d)
+	defer over.Stop()
+	select {
+	case <-over.C:
+		return true
+	case <-n.ctx.Done():
+		return false
+	}
+}
+
+func (n *Node) hearsAll() bool {
+	peers := n.transport.Stats()
+	for _, other := range n.Map().Nodes() {
+		if other.ID != n.NodeID() && !peers[other.ID].Connected {
+			return false
+		}
+	}
+	return true
+}
+
+// greetAll says hello to every seed and every address in the book, side by side: after all addresses have changed, nobody answers at most of them.
+func (n *Node) greetAll() {
+	known := n.book.snapshot()
+	targets := make(map[string]bool)
+	for _, p := range n.cfg.Peers {
+		targets[p] = true
+	}
+	for id, e := range known {
+		if id != n.NodeID() {
+			targets[e.Address] = true
+		}
+	}
+	delete(targets, n.advertisedAddress())
+	ctx, cancel := context.WithTimeout(n.ctx, 2*time.Second)
+	defer cancel()
+	var greeting sync.WaitGroup
+	for address := range targets {
+		greeting.Go(func() {
+			if _, err := n.hello(ctx, address, ""); err != nil {
+				n.cfg.Logger.Debug("no answer to hello", "address", address, "error", err)
+			}
+		})
+	}
+	greeting.Wait()
+}
+
+// hello exchanges identities with whoever listens at an address, and learns from the answer.
+func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (*ostrakapb.HelloResponse, error) {
+	answer, err := n.sendHello(ctx, address, n.handshake(target))
+	if err != nil {
+		return nil, err
+	}
+	switch self := answer.GetSelf(); {
+	case self.GetClusterId() == "" && answer.GetPhase() == ostrakapb.NodePhase_NODE_PHASE_BLANK:
+		n.meetBlank(shard.NodeID(self.GetNodeId()), address)
+	case self.GetClusterId() == n.ClusterID():
+		n.book.learn(shard.NodeID(self.GetNodeId()), self.GetAddress(), self.GetIncarnation())
+		for _, other := range answer.GetNodes() {
+			n.book.learn(shard.NodeID(other.GetId()), other.GetAddress(), other.GetIncarnation())
+			n.learnOfSelf(other)
+		}
+	}
+	return answer, nil
+}
+
+func (n *Node) sendHello(ctx context.Context, address string, from *ostrakapb.Handshake) (answer *ostrakapb.HelloResponse, err error) {
+	err = n.withConn(address, func(conn *grpc.ClientConn) (err error) {
+		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, from)
+		return err
+	})
+	return answer, err
+}
+
+// withConn lends a connection of its own to an address whose node may not be known.
+func (n *Node) withConn(address string, use func(*grpc.ClientConn) error) error {
+	conn, err := ostrakapb.Dial(address, n.cfg.Dial)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return use(conn)
+}
+
+// announce makes sure that the meta group knows where this node listens.
+func (n *Node) announce(part *membership) {
+	state := part.state()
+	if state == nil {
+		return
+	}
+	address := n.advertisedAddress()
+	if known, ok := state.Map.Node(n.NodeID()); ok && known.Address == address {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, 2*time.Second)
+	defer cancel()
+	_, err := n.recordAddress(ctx, toKnownLeader, n.handshake(""))
+	if err != nil && !errors.Is(err, raftfsm.ErrNotLeader) {
+		n.cfg.Logger.Info("address not announced yet", "error", err)
+	}
+}
+
+// recordAddress has the meta group's leader put a node's address into the map.
+func (n *Node) recordAddress(ctx context.Context, via route, of *ostrakapb.Handshake) (*ostrakapb.AnnounceResponse, error) {
+	return onMetaLeader(ctx, n, via,
+		func(_ *membership, meta *raftfsm.Meta) (*ostrakapb.AnnounceResponse, error) {
+			epoch, err := meta.SetNode(ctx, shard.NodeID(of.GetNodeId()), of.GetAddress(), of.GetIncarnation())
+			if err != nil {
+				return nil, err
+			}
+			return &ostrakapb.AnnounceResponse{Accepted: true, Epoch: uint64(epoch)}, nil
+		},
+		func(conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.AnnounceResponse, error) {
+			return ostrakapb.NewRaftClient(conn).Announce(ctx, of)
+		})
+}

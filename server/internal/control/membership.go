@@ -1,0 +1,255 @@
+package control
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/storage"
+	"github.com/ostraka-db/ostraka/server/internal/identity"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// diskStallMax is how long a write to the log may take before the process ends itself. An append's deadline must be
+// longer (raft.md): a leader that gave up earlier would send again what is only slow.
+const (
+	diskStallMax  = 10 * time.Second
+	appendTimeout = diskStallMax + 2*time.Second
+)
+
+// handshakeFormat is the version of the messages between nodes.
+const handshakeFormat = 1
+
+// membership is a running part of a cluster.
+type membership struct {
+	clusterID string
+	planned   *shard.Map
+	// plannedLevel is the format level of that time. The cluster's is never lower.
+	plannedLevel uint32
+	storage      *storage.Node
+	host         *raftfsm.Host
+	// newest is the newest state of the cluster that was known here; nil: none was. Other nodes are asked for it while the node's own replica of the meta
+	// group is not there, or not up to date.
+	newest atomic.Pointer[raftfsm.ClusterState]
+
+	mu sync.Mutex
+	// lost are the replicas that must not run again, with the reason.
+	lost map[shard.ID]lostReplica
+}
+
+// openMembership opens the disk and the host of a plan's replicas; none of them runs yet.
+func (n *Node) openMembership(plan *ostrakapb.BootstrapPlan) (*membership, error) {
+	m, err := ostrakapb.DecodeMap(plan.GetMap())
+	if err != nil {
+		return nil, err
+	}
+	onDisk := n.cfg.Storage
+	onDisk.Logger, onDisk.Fatal, onDisk.StallMax = n.cfg.Logger, n.cfg.Fatal, cmp.Or(onDisk.StallMax, diskStallMax)
+	onDisk.Held, onDisk.Progress = n.identity.Load().Voting(m), n.logProgress()
+	disks, err := storage.Open(onDisk)
+	if err != nil {
+		return nil, err
+	}
+	joined := &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(), storage: disks,
+		lost: make(map[shard.ID]lostReplica)}
+	host := n.cfg.Host
+	host.Node, host.Logger, host.Fatal = n.cfg.ID, n.cfg.Logger, n.cfg.Fatal
+	host.Storage, host.Transport, host.FormatLevel = disks, n.transport, joined.formatLevel
+	joined.host, err = raftfsm.NewHost(host)
+	if err != nil {
+		return nil, errors.Join(err, disks.Close())
+	}
+	return joined, nil
+}
+
+// formatLevel is the level of the newest state known here, or before that the plan's.
+func (m *membership) formatLevel() uint32 {
+	if state := m.state(); state != nil {
+		return state.FormatLevel
+	}
+	return m.plannedLevel
+}
+
+// progressBeat is how often a starting node says how far it is.
+const progressBeat = 2 * time.Second
+
+// logProgress reports how far the write-ahead log has been read at the start, every few seconds: the node is not serving
+// yet.
+func (n *Node) logProgress() func(done, total int64) {
+	began := time.Now()
+	last := began
+	return func(done, total int64) {
+		if now := time.Now(); now.Sub(last) >= progressBeat {
+			last = now
+			n.cfg.Logger.Info("reading the log", "read_bytes", done, "of_bytes", total, "percent", 100*done/max(total, 1))
+		}
+		if done == total && last != began {
+			n.cfg.Logger.Info("the log is read", "bytes", total, "took", time.Since(began).Round(time.Millisecond))
+		}
+	}
+}
+
+func (m *membership) close() error { return errors.Join(m.host.Close(), m.storage.Close()) }
+
+// prepare writes the first configurations of an adopting node's replicas, and starts nothing. adoption is held.
+func (n *Node) prepare(plan *ostrakapb.BootstrapPlan) error {
+	part, err := n.openMembership(plan)
+	if err != nil {
+		return err
+	}
+	return errors.Join(n.bootstrapReplicas(part, plan), part.close())
+}
+
+// join makes this node a running member, from wherever its identity left off. adoption is held.
+func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
+	if n.closed {
+		return raftfsm.ErrStopped
+	}
+	n.reportReadiness(false, reqerr.ErrStarting.Error())
+	part, err := n.openMembership(plan)
+	if err != nil {
+		return err
+	}
+	n.book.learnMap(part.planned)
+	n.cfg.OnJoin(part.planned)
+	if err := n.startReplicas(part, plan); err != nil {
+		return errors.Join(err, part.close())
+	}
+	part.host.SetPreferred(n.Map)
+	n.membership.Store(part)
+	view := &clusterView{node: n, part: part}
+	part.host.SetCluster(view)
+	part.host.SetVerifyPeers(view)
+	n.background.Go(func() { n.followMeta(part) })
+	n.background.Go(func() { n.keepReplicas(part) })
+	return nil
+}
+
+// startReplicas starts every replica, after it has noted durably that it is about to.
+func (n *Node) startReplicas(part *membership, plan *ostrakapb.BootstrapPlan) error {
+	if _, err := metaReplicaOf(plan, n.NodeID()); err != nil {
+		return err
+	}
+	if n.Adopting() {
+		if err := n.becomeMember(part, plan); err != nil {
+			return err
+		}
+	}
+	held := n.identity.Load().Holdings(part.planned)
+	if meta, ok := held[shard.MetaGroup]; ok { // first: it knows the map that the others go by
+		if err := n.startReplica(part, shard.MetaGroup, meta); err != nil {
+			return err
+		}
+		delete(held, shard.MetaGroup)
+	}
+	// Reading a snapshot takes a processor.
+	var starts errgroup.Group
+	starts.SetLimit(runtime.GOMAXPROCS(0))
+	var started atomic.Int64
+	progress := n.startProgress()
+	for _, group := range slices.Sorted(maps.Keys(held)) {
+		starts.Go(func() error {
+			err := n.startReplica(part, group, held[group])
+			progress(started.Add(1), int64(len(held)))
+			return err
+		})
+	}
+	return starts.Wait()
+}
+
+// startProgress reports how many replicas have read their snapshots at the start, every few seconds.
+func (n *Node) startProgress() func(done, total int64) {
+	var last atomic.Int64
+	last.Store(time.Now().UnixNano())
+	return func(done, total int64) {
+		now := time.Now().UnixNano()
+		if before := last.Load(); now-before >= int64(progressBeat) && last.CompareAndSwap(before, now) {
+			n.cfg.Logger.Info("starting replicas", "started", done, "of", total)
+		}
+	}
+}
+
+// startReplica starts one replica. One that lost what it may have vouched for stays stopped, and is to be replaced: that is
+// no error, for the others of its group go on without it, and this node's other replicas with them.
+func (n *Node) startReplica(part *membership, group shard.ID, held identity.Replica) (err error) {
+	settled := func() error {
+		return n.identity.Update(func(id *identity.Record) error {
+			if now, ok := id.Replicas[group]; ok && now.ID == held.ID {
+				now.Joining = false
+				id.Hold(group, now)
+			}
+			return nil
+		})
+	}
+	if held.Fenced != "" {
+		part.setLost(group, &lostReplica{id: held.ID, why: fmt.Errorf("%w: %s", errOdd, held.Fenced)})
+		return nil
+	}
+	switch {
+	case group == shard.MetaGroup && held.Joining:
+		_, err = part.host.StartMetaJoiner(held.ID, settled)
+	case group == shard.MetaGroup:
+		var seed *raftfsm.ClusterState
+		if seed, err = identity.StateOf(n.identity.Load().Plan()); err == nil {
+			_, err = part.host.StartMeta(held.ID, seed)
+		}
+	default:
+		described, _ := part.newestMap().Shard(group)
+		spec := raftfsm.GroupSpec{Shard: group, Replica: held.ID, Ranges: described.Ranges}
+		if held.Joining {
+			_, err = part.host.StartJoiner(spec, settled)
+		} else {
+			_, err = part.host.StartGroup(spec)
+		}
+	}
+	if raftfsm.MustBeReplaced(err) {
+		n.cfg.Logger.Error("a replica lost data that it may have vouched for; it stays stopped until it is replaced",
+			"shard", group, "replica", held.ID, "error", err)
+		part.setLost(group, &lostReplica{id: held.ID, why: err})
+		return nil
+	}
+	part.setLost(group, nil)
+	return err
+}
+
+// becomeMember is the step after which this node never writes a first configuration again: a replica without its
+// data must not vote. What prepare wrote is completed first, should that have been cut off.
+func (n *Node) becomeMember(part *membership, plan *ostrakapb.BootstrapPlan) error {
+	if err := n.bootstrapReplicas(part, plan); err != nil {
+		return err
+	}
+	return n.identity.Update(func(id *identity.Record) error { id.Phase = identity.Member; return nil })
+}
+
+// bootstrapReplicas writes the first configuration of every replica here that has none. No raft instance has run
+// before that, so no vote can be forgotten by repeating it.
+func (n *Node) bootstrapReplicas(part *membership, plan *ostrakapb.BootstrapPlan) error {
+	own, err := metaReplicaOf(plan, n.NodeID())
+	if err != nil {
+		return err
+	}
+	if err := part.host.Bootstrap(shard.MetaGroup, own, identity.MembersOf(plan.GetMeta())); err != nil {
+		return err
+	}
+	for _, s := range part.planned.Shards() {
+		r, ok := part.planned.ReplicaOn(s.ID, n.NodeID())
+		if !ok {
+			continue
+		}
+		if err := part.host.Bootstrap(s.ID, r.ID, raftfsm.MembersOf(s)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

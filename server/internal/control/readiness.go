@@ -1,0 +1,157 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// leaderlessElections times the election timeout is how long a replica may be without a leader before it counts as
+// having lost its quorum. An ordinary failover is shorter, and must not take a node out of a load balancer.
+const leaderlessElections = 2
+
+// quorumWatch tells which of a node's replicas have lost their quorum. Raft does the measuring: a leader that hears
+// from no majority steps down, and a follower that hears from no leader forgets it, whether the others are dead,
+// paused or partitioned.
+type quorumWatch struct {
+	grace time.Duration
+	// led is when each group was last seen with a leader.
+	led map[shard.ID]time.Time
+}
+
+func (w *quorumWatch) lost(group shard.ID, leader shard.NodeID, now time.Time) bool {
+	if leader != "" {
+		w.led[group] = now
+	}
+	led, ever := w.led[group]
+	return !ever || now.Sub(led) > w.grace
+}
+
+// check reports whether the node reaches a majority, and describes what lacks one. A single shard without a quorum
+// does not count against a node that holds others: all survivors of an outage could leave the load balancer at once.
+func (w *quorumWatch) check(m *membership) (ok bool, problem string) {
+	now, groups := time.Now(), m.host.Groups()
+	var lost []string
+	for _, g := range groups {
+		if w.lost(g.Shard(), g.Leader(), now) {
+			lost = append(lost, fmt.Sprint(g.Shard()))
+		}
+	}
+	switch {
+	case w.lost(shard.MetaGroup, m.metaLeader(), now) && m.host.Meta() != nil:
+		return false, "no quorum: this node cannot reach a majority of the cluster's nodes"
+	case len(lost) == 0:
+		return true, ""
+	}
+	return len(lost) < len(groups),
+		"no quorum: this node cannot reach a majority of the replicas of shard " + strings.Join(lost, ", ")
+}
+
+// leadersWait is how long a starting node is not ready while one of its replicas has no leader.
+const leadersWait = 10 * time.Second
+
+// caughtUp reports whether each replica here leads, or has applied all that its leader had when it was asked.
+// Otherwise a rolling restart would stop the next node too early, and writes would wait for this one to catch up.
+// With leaderless, replicas without a leader don't count.
+func (m *membership) caughtUp(ctx context.Context, self shard.NodeID, leaderless bool) bool {
+	all := true
+	for _, g := range m.host.Groups() {
+		switch g.Leader() {
+		case "":
+			all = all && leaderless
+		case self:
+			all = all && g.IsLeader()
+		default:
+			r, err := g.Open(ctx, raftfsm.Demand{Level: raftfsm.Stale}) // asks the leader, once a second
+			if err != nil {
+				all = false
+				continue
+			}
+			_, known := r.Age()
+			all = all && known
+		}
+	}
+	return all
+}
+
+// whole reports whether this node holds all replicas that the cluster's state assigns to it, undamaged and voting. A
+// shard that lacks one can't lose another, so a rolling restart has to wait until it is replaced.
+func (m *membership) whole(state *raftfsm.ClusterState, self shard.NodeID) bool {
+	for _, group := range state.GroupsOn(self) {
+		want, _ := state.MemberOn(group, self)
+		st := m.host.Standing(group, want.Replica)
+		votes := group != shard.MetaGroup || len(state.Map.Nodes()) <= raftfsm.MetaVotersMax
+		if !st.Running || st.Joining || votes && !st.Voter {
+			return false
+		}
+	}
+	return true
+}
+
+// followMeta is the goroutine that keeps the address book and the node's readiness up to date.
+func (n *Node) followMeta(part *membership) {
+	const startingInterval = 10 * time.Millisecond
+	quorum := quorumWatch{grace: leaderlessElections * n.cfg.Host.Timing.Election, led: make(map[shard.ID]time.Time)}
+	began, caughtUp, logged := time.Now(), false, ""
+	for {
+		var changed <-chan struct{}
+		if meta := part.host.Meta(); meta != nil {
+			changed = meta.Changed() // before state, so that no change is missed
+		}
+		starting := time.Since(began) <= leadersWait
+		ready, problem := quorum.check(part)
+		if state := part.state(); state != nil {
+			n.book.learnMap(state.Map)
+			caughtUp = caughtUp || part.caughtUp(n.ctx, n.NodeID(), !starting)
+			ready = ready && caughtUp && part.whole(state, n.NodeID())
+		} else {
+			ready = false
+		}
+		if problem != logged && (caughtUp || !starting) && !n.draining.Load() {
+			if logged = problem; problem != "" {
+				n.cfg.Logger.Warn(problem)
+			} else {
+				n.cfg.Logger.Info("quorum restored")
+			}
+		}
+		switch other := n.duplicate.Load(); {
+		case other != nil:
+			ready, problem = false, "another process runs as this node, at "+*other
+		case ready || problem != "":
+		case len(part.lostReplicas()) > 0:
+			problem = "a replica on this node is damaged and will be replaced: `ostraka cluster status` shows which"
+		default:
+			problem = "replicas on this node are starting or catching up"
+		}
+		n.reportReadiness(ready, problem)
+
+		interval := min(n.cfg.Host.Timing.Election, time.Second) / 2
+		if !ready && starting {
+			interval = startingInterval
+		}
+		select {
+		case <-changed:
+		case <-time.After(interval):
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// reportReadiness passes a verdict on, unless the node is out of service for good.
+func (n *Node) reportReadiness(ready bool, problem string) {
+	n.reporting.Lock()
+	defer n.reporting.Unlock()
+	switch {
+	case n.draining.Load():
+		ready, problem = false, reqerr.ErrDraining.Error()
+	case n.superseded.Load():
+		ready, problem = false, "this node was replaced, and its data directory is out of date"
+	}
+	n.cfg.OnReadiness(ready, problem)
+}

@@ -1,0 +1,111 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// Replace gives the place of one, or all, of a node's replicas to fresh ones on the same node. Every group is asked first;
+// if one can't do without its replica, nothing is done. Errors: errField, ErrNotSpared, ErrLastVoter, those of writes.
+func (n *Node) Replace(ctx context.Context, req *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
+	if part := n.membership.Load(); part == nil || part.state() == nil {
+		return nil, reqerr.NoMap(n)
+	}
+	return onMetaLeader(ctx, n, routeOf(req.GetForwarded()),
+		func(part *membership, meta *raftfsm.Meta) (*ostrakapb.ReplaceResponse, error) {
+			return n.replaceAll(ctx, part, meta, req)
+		},
+		func(conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.ReplaceResponse, error) {
+			forwarded := &ostrakapb.ReplaceRequest{Node: req.GetNode(), Shard: req.Shard, Forwarded: true}
+			return ostrakapb.NewAdminClient(conn).Replace(ctx, forwarded)
+		})
+}
+
+func (n *Node) replaceAll(ctx context.Context, part *membership, meta *raftfsm.Meta, req *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
+	state, node := part.state(), shard.NodeID(req.GetNode())
+	groups, err := groupsToReplace(state, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, group := range groups {
+		old, _ := state.MemberOn(group, node)
+		if err := n.spared(ctx, state, group, old.Replica); err != nil {
+			return nil, err
+		}
+	}
+	answer := new(ostrakapb.ReplaceResponse)
+	slices.Reverse(groups) // the meta group last: if its leader is to be replaced, it hands over as soon as that is said
+	for _, group := range groups {
+		old, _ := state.MemberOn(group, node)
+		fresh, err := n.replace(ctx, part, meta, group, old.Replica)
+		if err != nil {
+			return nil, fmt.Errorf("shard %d on %s: %w", group, node, err)
+		}
+		answer.Replaced = append(answer.Replaced, &ostrakapb.ReplacedReplica{Shard: uint32(group), Old: uint64(old.Replica), Fresh: uint64(fresh)})
+	}
+	slices.Reverse(answer.Replaced)
+	return answer, nil
+}
+
+// groupsToReplace are the groups that a request names.
+func groupsToReplace(state *raftfsm.ClusterState, req *ostrakapb.ReplaceRequest) ([]shard.ID, error) {
+	node := shard.NodeID(req.GetNode())
+	if _, ok := state.Map.Node(node); !ok {
+		return nil, reqerr.Field("node", fmt.Sprintf("%q is not a node of this cluster", node))
+	}
+	if req.Shard == nil {
+		return state.GroupsOn(node), nil
+	}
+	group := shard.ID(req.GetShard())
+	if _, ok := state.MemberOn(group, node); !ok {
+		return nil, reqerr.Field("shard", fmt.Sprintf("%s holds no replica of shard %d", node, group))
+	}
+	return []shard.ID{group}, nil
+}
+
+// replace gives a replica's place to a fresh one, once its group has shown that it can do without it.
+func (n *Node) replace(ctx context.Context, part *membership, meta *raftfsm.Meta, group shard.ID, id shard.ReplicaID) (fresh shard.ReplicaID, err error) {
+	state := part.state()
+	if err := n.spared(ctx, state, group, id); err != nil {
+		return 0, err
+	}
+	node := shard.NodeID("")
+	members, _ := state.Members(group)
+	for _, m := range members {
+		if m.Replica == id {
+			node = m.Node
+		}
+	}
+	after, err := meta.Replace(ctx, group, id)
+	if err != nil {
+		return 0, err
+	}
+	now, _ := after.MemberOn(group, node)
+	n.cfg.Logger.Info("a replica is replaced", "shard", group, "on", node, "old", id, "fresh", now.Replica)
+	return now.Replica, nil
+}
+
+// spared is nil if the leader of a group says that it can do without a replica.
+func (n *Node) spared(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) error {
+	switch answer := n.leaderOn(ctx, state, group, id); {
+	case answer == nil:
+		return fmt.Errorf("%w: nobody leads shard %d", raftfsm.ErrNotSpared, group)
+	case answer.GetNeeded() != "" && answer.GetMember():
+		return notSparedError(answer.GetNeeded())
+	}
+	return nil
+}
+
+// notSparedError is raftfsm.ErrNotSpared in the words of a group's leader, which state the cause already.
+type notSparedError string
+
+func (e notSparedError) Error() string        { return string(e) }
+func (e notSparedError) Is(target error) bool { return target == raftfsm.ErrNotSpared }
