@@ -20,8 +20,8 @@ func (a *app) exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export [PREFIX]",
 		Short: "Write keys to stdout as JSON lines, CSV or TSV",
-		Long: `Writes the keys that begin with PREFIX, or all keys, to stdout in byte order, with their version, ttl_ms and
-lease. import reads the output back exactly.
+		Long: `Writes the keys that begin with PREFIX, or all keys, to stdout in byte order, with their version,
+ttl_ms and lease. import reads the output back exactly.
 
 Bytes that are not UTF-8 go into key_base64, value_base64 and lease_base64. In CSV and TSV so does text that a
 spreadsheet could run as a formula: text that begins with =, +, -, @, a tab or a carriage return. Negative numbers stay
@@ -73,14 +73,17 @@ func (a *app) export(
 			// Flush what was read, so that the output's last key is the one for --after.
 			return errors.Join(err, cutOff(writer.Flush()))
 		}
-		record := records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}
-		if err := writer.Write(record); err != nil {
+		r := records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}
+		if err := writer.Write(r); err != nil {
 			return cutOff(err)
 		}
 		bytes += int64(len(item.Key) + len(item.Value))
 		if count++; count%1000 == 0 {
 			shown.at(bytes, count)
 		}
+	}
+	if hint := globHint(keys.Start, "export"); count == 0 && hint != "" {
+		a.say("no key begins with %s; %s", printable(keys.Start), hint)
 	}
 	return cutOff(writer.Flush())
 }

@@ -185,6 +185,12 @@ func TestExportToAFullDisk(t *testing.T) {
 	}
 }
 
+func TestExportOfAPatternGivesAHint(t *testing.T) {
+	if got := newFake().ostraka(t, "", nil, "export", "user:*"); got.code != 0 || !strings.Contains(got.errOut, "`ostraka export user:`") {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestExportImportsBack(t *testing.T) {
 	from := newFake()
 	for _, s := range []string{"plain", "\xff\x00", "tab\t", "line\r\n", `"`, "日本", " "} {

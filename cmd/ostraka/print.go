@@ -65,7 +65,8 @@ func (a *app) printWritten(asJSON bool, w written) error {
 // printItem prints a key and its value, as JSON line or as "key<TAB>value".
 func printItem(out io.Writer, asJSON bool, key []byte, v client.Value) error {
 	if asJSON {
-		return encodeJSON(out, newStateLine(records.Record{Key: key, Value: v.Value, Version: v.Version, TTL: v.TTL}, v.State))
+		record := records.Record{Key: key, Value: v.Value, Version: v.Version, TTL: v.TTL}
+		return encodeJSON(out, newStateLine(record, v.State))
 	}
 	_, err := fmt.Fprintf(out, "%s\t%s\n", printable(key), printable(v.Value))
 	return err

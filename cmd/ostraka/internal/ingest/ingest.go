@@ -315,7 +315,8 @@ func (c *chunk) attempt(ctx context.Context, sink Sink, o Options, pending []int
 
 // retryable: sending a plain set again may succeed, and can do no harm. One whose lease was not there goes without it.
 func retryable(err error) bool {
-	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrLeaseLost)
+	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrOutcomeUnknown) ||
+		errors.Is(err, client.ErrLeaseLost)
 }
 
 // aboutTheRecord: another record may well be taken.

@@ -54,7 +54,8 @@ func NewStateFile(path, input, options string, every time.Duration) *StateFile {
 // stateBytesMax is more than any state takes: what is larger need not be read to know that it is none.
 const stateBytesMax = 64 << 10
 
-// Begin is for an import that does not resume: it writes over what an earlier one left, and over nothing else. Errors: ErrNoStateFile.
+// Begin is for an import that does not resume. It may overwrite an earlier import's state, and nothing else.
+// Errors: ErrNoStateFile.
 func (f *StateFile) Begin() error {
 	info, err := os.Stat(f.path)
 	if err != nil || info.Mode().IsRegular() && info.Size() == 0 {
@@ -87,9 +88,11 @@ func (f *StateFile) Resume() (State, error) {
 	case s.Format != stateFormat:
 		return State{}, fmt.Errorf("%w: %s has format %d, expected %d", ErrState, f.path, s.Format, stateFormat)
 	case s.Input != f.state.Input:
-		return State{}, fmt.Errorf("%w: %s belongs to an import of %s, not of %s", ErrState, f.path, s.Input, f.state.Input)
+		return State{}, fmt.Errorf("%w: %s belongs to an import of %s, not of %s",
+			ErrState, f.path, s.Input, f.state.Input)
 	case s.Options != f.state.Options:
-		return State{}, fmt.Errorf("%w: %s was written with (%s), this import has (%s)", ErrState, f.path, s.Options, f.state.Options)
+		return State{}, fmt.Errorf("%w: %s was written with (%s), this import has (%s)",
+			ErrState, f.path, s.Options, f.state.Options)
 	}
 	f.state = s
 	return s, nil

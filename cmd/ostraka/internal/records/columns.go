@@ -137,8 +137,8 @@ func (r *Reader) warnOfUnread(names []string, c columns) {
 		switch {
 		case slices.Contains(used, i):
 		case looksLikeTTL.MatchString(fold(name)):
-			r.warnOnce("ttl", "%s is not read; %s is. If it is a time to live, add --ttl-column %[1]s and --ttl-unit s "+
-				"(or ms); if not, --ignore-column %[1]s", Excerpt(name), cmp.Or(r.o.TTLColumn, nameTTL))
+			r.warnOnce("ttl", "%s is not read; %s is. If it is a time to live, add --ttl-column %[1]s "+
+				"and --ttl-unit s (or ms); if not, --ignore-column %[1]s", Excerpt(name), cmp.Or(r.o.TTLColumn, nameTTL))
 		case fold(name) == nameLease:
 			r.warnOnce("lease", "%s is not read, so no key is attached to a lease; confirm with --ignore-column %[1]s",
 				Excerpt(name))
@@ -170,13 +170,14 @@ func parseTTL(text string, unit time.Duration, localized bool) (time.Duration, e
 	if text == "" {
 		return 0, nil
 	}
-	if ms, err := strconv.ParseInt(text, 10, 64); err == nil && unit == time.Millisecond && ms > 0 && ms <= ttlMillisMax {
-		return time.Duration(ms) * time.Millisecond, nil
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 && n <= math.MaxInt64/int64(unit) {
+		return time.Duration(n) * unit, nil
 	}
 	refuse := func(why string) (time.Duration, error) { return 0, fmt.Errorf("TTL %s %s", Excerpt(text), why) }
 	number := strings.Replace(text, ",", ".", 1)
 	switch {
-	case localized && thousands.MatchString(text), strings.Contains(text, ",") && len(text)-strings.Index(text, ",") > 3:
+	case localized && thousands.MatchString(text),
+		strings.Contains(text, ",") && len(text)-strings.Index(text, ",") > 3:
 		return refuse("is ambiguous: write it without a thousands separator")
 	case !decimal.MatchString(number):
 		return refuse("is not a number: write digits only, without a unit or separators")

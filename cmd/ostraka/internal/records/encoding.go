@@ -132,7 +132,7 @@ func namedCharset(name string) (encoding.Encoding, error) {
 	charset, err := htmlindex.Get(name)
 	switch {
 	case err != nil || charset == encoding.Replacement:
-		return nil, usageErrorf("use a name such as utf-8, utf-16le, windows-1252 or shift_jis, or bytes for no conversion",
+		return nil, usageErrorf("use a name such as utf-16le, windows-1252 or shift_jis, or bytes for no conversion",
 			"unknown encoding %q", name)
 	case charset == unicode.UTF8:
 		return nil, nil
@@ -198,7 +198,7 @@ var binaryFormats = []struct {
 	{0, "PAR1\x15", "a Parquet file", "convert it to CSV or JSON"},
 	{0, "%PDF-1.", "a PDF document", "export the data as CSV or JSON"},
 	{0, "REDIS00", "a Redis RDB dump", "convert it to CSV or JSON"},
-	{16, "\xed\xda\x0c\xed", "an etcd snapshot or bbolt database", "import the output of: etcdctl get --prefix '' -w json"},
+	{16, "\xed\xda\x0c\xed", "an etcd snapshot or bbolt database", hintEtcd},
 }
 
 func refuseBinaryFormat(head []byte) error {

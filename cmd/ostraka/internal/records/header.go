@@ -136,7 +136,8 @@ func (t *table) findHeader() (header, error) {
 	case closest == nil && t.in.err != nil && len(bytes.Trim(t.in.buf, " \r\n"+string(t.delimiters))) == 0:
 		return header{}, errNoRecord
 	case closest == nil:
-		return header{}, usageErrorf(hintColumns, "no header in the first %d lines or %d bytes", lookaheadLines, lookaheadBytes)
+		return header{}, usageErrorf(hintColumns, "no header in the first %d lines or %d bytes",
+			lookaheadLines, lookaheadBytes)
 	case t.o.Format == Detect && closest.filled < 2:
 		return header{}, usageErrorf("name it with --format jsonl, json, csv or tsv",
 			"unknown format: the input begins with %s", closestText)

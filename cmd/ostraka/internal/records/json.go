@@ -126,8 +126,8 @@ func (d *objects) useNames(names []string) error {
 		d.warnOnce("no ttl", "the record has no member %q, so it has no TTL of its own", d.o.TTLColumn)
 	}
 	if !chosen && c.value.plain >= 0 && (has("ModifyIndex") || has("flags") && len(names) == 3) {
-		d.warnOnce("consul", "this looks like Consul's output, whose values are base64, and they are stored as written; "+
-			"to decode them, rename the member to value_base64; to confirm, add --value-column value")
+		d.warnOnce("consul", "this looks like Consul's output, whose values are base64, and they are stored as "+
+			"written; to decode them, rename the member to value_base64; to confirm, add --value-column value")
 	}
 	return nil
 }

@@ -109,8 +109,9 @@ func (r *Reader) detectShape() (shape, error) {
 		}
 	case !alone():
 	case s.wrapped != "":
-		return 0, fileErrorf(fmt.Sprintf("extract them with jq '.[%s]' FILE | ostraka import -; or, %s", Excerpt(s.wrapped), hintMap),
-			"the records seem to be inside the member %s", Excerpt(s.wrapped))
+		name := Excerpt(s.wrapped)
+		return 0, fileErrorf(fmt.Sprintf("extract them with jq '.[%s]' FILE | ostraka import -; or, %s", name, hintMap),
+			"the records seem to be inside the member %s", name)
 	case r.o.Format == JSONLines:
 		return 0, fileErrorf("choose members with --key-column and --value-column; or, "+hintMap,
 			`the input is a single JSON object without "key" and "value"`)
@@ -176,7 +177,10 @@ func (d *document) peek() (byte, error) {
 	return 0, d.truncated()
 }
 
-const hintSyntax = "correct the file; `jq empty FILE` checks its syntax"
+const (
+	hintSyntax = "correct the file; `jq empty FILE` checks its syntax"
+	hintEtcd   = "import the output of: etcdctl get --prefix '' -w json"
+)
 
 func (d *document) truncated() error {
 	if err := d.in.failure(); err != nil {
@@ -290,7 +294,7 @@ func (d *document) etcdMember(name string) error {
 	case name == "more" && string(value) == "true":
 		d.warnOnce("more", "etcdctl left out keys beyond its --limit, so the file is not the whole range")
 	case !slices.Contains([]string{"header", "kvs", "more", "count"}, name):
-		return fileErrorf("import the output of: etcdctl get --prefix '' -w json",
+		return fileErrorf(hintEtcd,
 			"this is etcd's JSON, but not the result of a get: it has the member %s", Excerpt(name))
 	}
 	return errNoRecord

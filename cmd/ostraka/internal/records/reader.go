@@ -124,7 +124,7 @@ func (r *Reader) newDecoder() (decoder, error) {
 	}
 	if !isTable && format != Detect {
 		if _, err := newTable(r.silent()).findHeader(); err == nil {
-			return nil, fileErrorf("use --format csv or --format tsv", "the input is not JSON, it looks like CSV or TSV")
+			return nil, fileErrorf("use --format csv or tsv", "the input is not JSON, it looks like CSV or TSV")
 		}
 		return newJSONDecoder(r)
 	}

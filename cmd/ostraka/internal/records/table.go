@@ -144,7 +144,8 @@ func (t *table) part(cells [][]byte, c column) ([]byte, error) {
 		required = c.coded
 	}
 	if required >= len(cells) {
-		return nil, fmt.Errorf("%w: the row %s has no column %d", ErrMissing, Excerpt(content(t.splitter.raw)), required+1)
+		row := Excerpt(content(t.splitter.raw))
+		return nil, fmt.Errorf("%w: the row %s has no column %d", ErrMissing, row, required+1)
 	}
 	if c.coded == absent || c.coded >= len(cells) || len(cells[c.coded]) == 0 && c.plain != absent {
 		return t.text(cells[c.plain]), t.checkUTF8(cells[c.plain])
@@ -177,11 +178,11 @@ func isQuoted(cell []byte) bool {
 	return bytes.Count(inner, []byte(`"`)) == 2*bytes.Count(inner, []byte(`""`))
 }
 
-// checkQuotes looks for a spreadsheet's quoting in a TSV file of unknown dialect. Quotes around doubled quotes, a tab or
-// a line break are all but proof of it. Other quotes may well be part of the data, as around a JSON string.
+// checkQuotes looks for a spreadsheet's quoting in a TSV file of unknown dialect. Quotes around doubled quotes, a tab
+// or a line break are all but proof of it. Other quotes may well be part of the data, as around a JSON string.
 func (t *table) checkQuotes(cells [][]byte) error {
-	const hint = `add --tsv-dialect quoted (the same as --format csv --delimiter '\t') if a spreadsheet saved the file, ` +
-		"or --tsv-dialect raw to keep the quotes"
+	const hint = `add --tsv-dialect quoted (the same as --format csv --delimiter '\t') if a spreadsheet saved ` +
+		"the file, or --tsv-dialect raw to keep the quotes"
 	if i := slices.IndexFunc(cells, opensQuote); i >= 0 && t.quoteIsClosedLater(len(cells)) {
 		return fileErrorf(hint, "the cell %s is quoted and goes on after a tab or line break", Excerpt(cells[i]))
 	}

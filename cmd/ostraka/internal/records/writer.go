@@ -123,7 +123,7 @@ func cellsOf(b []byte) (plain, coded string) {
 var negativeNumber = regexp.MustCompile(`^-\d+(\.\d+)?([eE][+-]?\d+)?$`)
 
 // couldBeFormula reports whether a spreadsheet might evaluate a cell. Importers may drop leading spaces and quotes, and
-// split at semicolons and tabs whatever the file's delimiter is. A negative number is only a number, and stays readable.
+// split at semicolons and tabs whatever the file's delimiter is. A negative number is no formula.
 func couldBeFormula(cell string) bool {
 	if strings.HasPrefix(cell, "\t") || strings.HasPrefix(cell, "\r") {
 		return true
