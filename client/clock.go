@@ -27,7 +27,7 @@ func (a *Admin) decideClock(ctx context.Context, decision ostrakapb.ClockDecisio
 	defer cancel()
 	var resp *ostrakapb.DecideClockResponse
 	if err := a.insist(ctx, func(ctx context.Context, n *node) (err error) {
-		resp, err = n.admin.DecideClock(ctx, &ostrakapb.DecideClockRequest{Decision: decision})
+		resp, err = ostrakapb.NewClusterClient(n.conn).DecideClock(ctx, &ostrakapb.DecideClockRequest{Decision: decision})
 		return err
 	}); err != nil {
 		return nil, fmt.Errorf("clock: %w", err)

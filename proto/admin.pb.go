@@ -2716,7 +2716,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\rClockDecision\x12\x1e\n" +
 	"\x1aCLOCK_DECISION_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CLOCK_DECISION_ACCEPT\x10\x01\x12\x19\n" +
-	"\x15CLOCK_DECISION_IGNORE\x10\x022\xeb\x04\n" +
+	"\x15CLOCK_DECISION_IGNORE\x10\x022\x9b\x04\n" +
 	"\x05Admin\x12H\n" +
 	"\tBootstrap\x12\x1c.ostraka.v1.BootstrapRequest\x1a\x1d.ostraka.v1.BootstrapResponse\x12?\n" +
 	"\x06Status\x12\x19.ostraka.v1.StatusRequest\x1a\x1a.ostraka.v1.StatusResponse\x126\n" +
@@ -2725,7 +2725,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06Verify\x12\x19.ostraka.v1.VerifyRequest\x1a\x1a.ostraka.v1.VerifyResponse\x12<\n" +
 	"\x05Usage\x12\x18.ostraka.v1.UsageRequest\x1a\x19.ostraka.v1.UsageResponse\x12B\n" +
 	"\aUpgrade\x12\x1a.ostraka.v1.UpgradeRequest\x1a\x1b.ostraka.v1.UpgradeResponse\x12H\n" +
-	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse\x12N\n" +
+	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2Y\n" +
+	"\aCluster\x12N\n" +
 	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
@@ -2805,7 +2806,7 @@ var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	7,  // 22: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
 	5,  // 23: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
 	3,  // 24: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	1,  // 25: ostraka.v1.Admin.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	1,  // 25: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
 	18, // 26: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
 	23, // 27: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
 	31, // 28: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
@@ -2814,7 +2815,7 @@ var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	11, // 31: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
 	6,  // 32: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
 	4,  // 33: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	2,  // 34: ostraka.v1.Admin.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	2,  // 34: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
 	26, // [26:35] is the sub-list for method output_type
 	17, // [17:26] is the sub-list for method input_type
 	17, // [17:17] is the sub-list for extension type_name
@@ -2836,7 +2837,7 @@ func file_ostraka_v1_admin_proto_init() {
 			NumEnums:      1,
 			NumMessages:   34,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_ostraka_v1_admin_proto_goTypes,
 		DependencyIndexes: file_ostraka_v1_admin_proto_depIdxs,

@@ -19,15 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_Bootstrap_FullMethodName   = "/ostraka.v1.Admin/Bootstrap"
-	Admin_Status_FullMethodName      = "/ostraka.v1.Admin/Status"
-	Admin_Map_FullMethodName         = "/ostraka.v1.Admin/Map"
-	Admin_Replace_FullMethodName     = "/ostraka.v1.Admin/Replace"
-	Admin_Verify_FullMethodName      = "/ostraka.v1.Admin/Verify"
-	Admin_Usage_FullMethodName       = "/ostraka.v1.Admin/Usage"
-	Admin_Upgrade_FullMethodName     = "/ostraka.v1.Admin/Upgrade"
-	Admin_Configure_FullMethodName   = "/ostraka.v1.Admin/Configure"
-	Admin_DecideClock_FullMethodName = "/ostraka.v1.Admin/DecideClock"
+	Admin_Bootstrap_FullMethodName = "/ostraka.v1.Admin/Bootstrap"
+	Admin_Status_FullMethodName    = "/ostraka.v1.Admin/Status"
+	Admin_Map_FullMethodName       = "/ostraka.v1.Admin/Map"
+	Admin_Replace_FullMethodName   = "/ostraka.v1.Admin/Replace"
+	Admin_Verify_FullMethodName    = "/ostraka.v1.Admin/Verify"
+	Admin_Usage_FullMethodName     = "/ostraka.v1.Admin/Usage"
+	Admin_Upgrade_FullMethodName   = "/ostraka.v1.Admin/Upgrade"
+	Admin_Configure_FullMethodName = "/ostraka.v1.Admin/Configure"
 )
 
 // AdminClient is the client API for Admin service.
@@ -55,8 +54,6 @@ type AdminClient interface {
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeResponse, error)
 	// Configure changes settings of the whole cluster, which every node goes by within seconds.
 	Configure(ctx context.Context, in *ConfigureRequest, opts ...grpc.CallOption) (*ConfigureResponse, error)
-	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
-	DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error)
 }
 
 type adminClient struct {
@@ -147,16 +144,6 @@ func (c *adminClient) Configure(ctx context.Context, in *ConfigureRequest, opts 
 	return out, nil
 }
 
-func (c *adminClient) DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DecideClockResponse)
-	err := c.cc.Invoke(ctx, Admin_DecideClock_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -182,8 +169,6 @@ type AdminServer interface {
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeResponse, error)
 	// Configure changes settings of the whole cluster, which every node goes by within seconds.
 	Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error)
-	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
-	DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -217,9 +202,6 @@ func (UnimplementedAdminServer) Upgrade(context.Context, *UpgradeRequest) (*Upgr
 }
 func (UnimplementedAdminServer) Configure(context.Context, *ConfigureRequest) (*ConfigureResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Configure not implemented")
-}
-func (UnimplementedAdminServer) DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method DecideClock not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -386,24 +368,6 @@ func _Admin_Configure_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Admin_DecideClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DecideClockRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AdminServer).DecideClock(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Admin_DecideClock_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).DecideClock(ctx, req.(*DecideClockRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -443,9 +407,115 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Configure",
 			Handler:    _Admin_Configure_Handler,
 		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "ostraka/v1/admin.proto",
+}
+
+const (
+	Cluster_DecideClock_FullMethodName = "/ostraka.v1.Cluster/DecideClock"
+)
+
+// ClusterClient is the client API for Cluster service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Cluster holds further operations on a whole cluster. Any node answers. It is separate from Admin because a method
+// added there would break Go types that implement the generated AdminClient interface.
+type ClusterClient interface {
+	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
+	DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error)
+}
+
+type clusterClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewClusterClient(cc grpc.ClientConnInterface) ClusterClient {
+	return &clusterClient{cc}
+}
+
+func (c *clusterClient) DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DecideClockResponse)
+	err := c.cc.Invoke(ctx, Cluster_DecideClock_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// ClusterServer is the server API for Cluster service.
+// All implementations must embed UnimplementedClusterServer
+// for forward compatibility.
+//
+// Cluster holds further operations on a whole cluster. Any node answers. It is separate from Admin because a method
+// added there would break Go types that implement the generated AdminClient interface.
+type ClusterServer interface {
+	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
+	DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error)
+	mustEmbedUnimplementedClusterServer()
+}
+
+// UnimplementedClusterServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedClusterServer struct{}
+
+func (UnimplementedClusterServer) DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DecideClock not implemented")
+}
+func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
+func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
+
+// UnsafeClusterServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ClusterServer will
+// result in compilation errors.
+type UnsafeClusterServer interface {
+	mustEmbedUnimplementedClusterServer()
+}
+
+func RegisterClusterServer(s grpc.ServiceRegistrar, srv ClusterServer) {
+	// If the following call panics, it indicates UnimplementedClusterServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Cluster_ServiceDesc, srv)
+}
+
+func _Cluster_DecideClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DecideClockRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).DecideClock(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_DecideClock_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).DecideClock(ctx, req.(*DecideClockRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Cluster_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "ostraka.v1.Cluster",
+	HandlerType: (*ClusterServer)(nil),
+	Methods: []grpc.MethodDesc{
 		{
 			MethodName: "DecideClock",
-			Handler:    _Admin_DecideClock_Handler,
+			Handler:    _Cluster_DecideClock_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

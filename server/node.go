@@ -146,7 +146,7 @@ func (n *Node) newGRPCServer() *grpc.Server {
 	n.stopPipelines = sync.OnceFunc(func() { close(kv.stopping) })
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
-	ostrakapb.RegisterAdminServer(s, admin.New(n.control, n.control, settings))
+	admin.New(n.control, n.control, settings).Register(s)
 	n.control.Register(s)
 	n.health.register(s)
 	reflection.Register(s)

@@ -1,4 +1,4 @@
-// Package admin serves the gRPC Admin service: it reports the cluster's map, status and usage.
+// Package admin serves the gRPC Admin and Cluster services: it reports the cluster's map, status and usage.
 //
 // A report on the whole cluster is merged from each node's own part. Unlike KV, the service answers on blank and
 // draining nodes too. Methods that change the cluster's membership or settings are passed to package control.
@@ -6,6 +6,8 @@ package admin
 
 import (
 	"context"
+
+	"google.golang.org/grpc"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -52,9 +54,10 @@ type Settings struct {
 // unimplemented is embedded one level deeper than Operations, whose methods therefore take precedence.
 type unimplemented struct {
 	ostrakapb.UnimplementedAdminServer
+	ostrakapb.UnimplementedClusterServer
 }
 
-// Service implements ostrakapb.AdminServer.
+// Service implements ostrakapb.AdminServer and ostrakapb.ClusterServer.
 type Service struct {
 	unimplemented
 	Operations
@@ -65,6 +68,12 @@ type Service struct {
 // New returns the service of a node.
 func New(node Node, operations Operations, settings Settings) *Service {
 	return &Service{Operations: operations, node: node, settings: settings}
+}
+
+// Register adds both services to a server.
+func (s *Service) Register(server grpc.ServiceRegistrar) {
+	ostrakapb.RegisterAdminServer(server, s)
+	ostrakapb.RegisterClusterServer(server, s)
 }
 
 // Map implements ostrakapb.AdminServer.
