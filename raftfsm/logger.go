@@ -65,12 +65,18 @@ var severities = map[string]slog.Level{
 type slogSink struct{ to *slog.Logger }
 
 func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
-	for i, arg := range args {
-		if format, ok := arg.(hclog.Format); ok { // hclog.Fmt: a lazy Printf
-			args[i] = hclogFormat(format)
+	at := severity(level, msg, args)
+	if !s.to.Enabled(context.Background(), at) {
+		return
+	}
+	var attrs []slog.Attr
+	for pair := range slices.Chunk(args, 2) {
+		// raft's "node" and "leader" are its own instance, and would hide the node's id in JSON.
+		if _, self := pair[len(pair)-1].(*raft.Raft); !self {
+			attrs = append(attrs, slog.Attr{Key: fmt.Sprint(pair[0]), Value: hclogValue(pair[len(pair)-1])})
 		}
 	}
-	s.to.Log(context.Background(), severity(level, msg, args), msg, args...)
+	s.to.LogAttrs(context.Background(), at, msg, attrs...)
 }
 
 func severity(level hclog.Level, msg string, args []any) slog.Level {
@@ -94,14 +100,13 @@ func severity(level hclog.Level, msg string, args []any) slog.Level {
 	return slog.LevelError
 }
 
-// hclogFormat renders hclog.Fmt's value.
-func hclogFormat(f hclog.Format) string {
-	if len(f) == 0 {
-		return ""
+// hclogValue renders what hclog would print as text and slog's JSON handler would not.
+func hclogValue(v any) slog.Value {
+	switch v := v.(type) {
+	case hclog.Format: // hclog.Fmt: a lazy Printf
+		return slog.StringValue(fmt.Sprintf(fmt.Sprint(v[0]), v[1:]...))
+	case fmt.Stringer:
+		return slog.StringValue(v.String())
 	}
-	format, ok := f[0].(string)
-	if !ok {
-		return fmt.Sprint(f...)
-	}
-	return fmt.Sprintf(format, f[1:]...)
+	return slog.AnyValue(v)
 }

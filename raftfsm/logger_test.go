@@ -48,7 +48,7 @@ func TestRoutineEventsLogNoAlarm(t *testing.T) {
 			t.Errorf("no snapshot was installed:\n%s", &logged.text)
 		}
 		for line := range strings.Lines(logged.text.String()) {
-			if !strings.Contains(line, "level=INFO") {
+			if !strings.Contains(line, "level=INFO") || strings.Contains(line, " node=") { // which is the server's key
 				t.Error(line)
 			}
 		}

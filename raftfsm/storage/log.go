@@ -542,5 +542,5 @@ func (l *Log) change(what string, do func() error) error {
 	if l.entries.watched() {
 		return l.node.checked(what, named)
 	}
-	return l.node.write(what, named)
+	return l.node.write(fmt.Sprintf("%s the log of %s", what, l.who), do)
 }
