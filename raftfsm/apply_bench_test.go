@@ -14,31 +14,31 @@ import (
 func BenchmarkApply(b *testing.B) {
 	for _, clients := range []int{0, 1, 8, 64} {
 		b.Run(fmt.Sprint(clients, " sessions"), func(b *testing.B) {
-			m := newShardMachine(1, &manualClock{wall: 5})
-			m.keepHistory(8 << 20)
-			var encoder entryEncoder
-			own, err := encoder.encode(&entry{Kind: entryOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
+			m := New(1, 0)
+			m.KeepHistory(8 << 20)
+			var encoder Encoder
+			own, err := encoder.Encode(&Entry{Kind: KindOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
 			if err != nil {
 				b.Fatal(err)
 			}
-			if _, err := m.apply(1, own); err != nil {
+			if _, err := m.Apply(1, own); err != nil {
 				b.Fatal(err)
 			}
 			const entries, each = 1024, 64
 			data := make([][]byte, entries)
 			fill := func(round int) { // numbers go on from round to round
 				for e := range data {
-					writes := make([]*Write, each)
+					writes := make([]*SessionOp, each)
 					for i := range writes {
 						n := (round*entries+e)*each + i
-						w := &Write{Op: store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016d", rand.IntN(100_000)), Value: make([]byte, 128), ValueBytesMax: 8 << 20}}
+						w := &SessionOp{Op: store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016d", rand.IntN(100_000)), Value: make([]byte, 128), ValueBytesMax: 8 << 20}}
 						if clients > 0 {
 							request := uint64(n/clients) + 1
 							w.Session = Session{ClientID: [16]byte{1, byte(i % clients)}, Born: 1, Request: request, Lowest: request - min(request-1, 64), Attempt: 1}
 						}
 						writes[i] = w
 					}
-					data[e] = encoder.encodeWrites(store.Time(2+round*entries+e), writes)
+					data[e] = encodeOps(&encoder, store.Time(2+round*entries+e), writes)
 				}
 			}
 			b.ReportAllocs()
@@ -49,8 +49,8 @@ func BenchmarkApply(b *testing.B) {
 					fill(n / entries)
 					b.StartTimer()
 				}
-				r, err := m.apply(1, data[n%entries])
-				if err != nil || r.(opResults).refused != nil {
+				r, err := m.Apply(1, data[n%entries])
+				if err != nil || r.(Results).refused != nil {
 					b.Fatalf("%+v, %v", r, err)
 				}
 				n++

@@ -22,13 +22,6 @@ import (
 //
 // A mark is a reap of no keys: a build that knows nothing of marks does nothing with it.
 
-// markEntry is the mark for the slots [from, to).
-func markEntry(from, to uint16) *entry {
-	return &entry{Kind: entryReap, Slot: from, Cutoff: store.Time(to), Limit: 0}
-}
-
-func (ent *entry) isMark() bool { return ent.Kind == entryReap && ent.Limit == 0 }
-
 // SlotSum is what a replica says of a slot at a mark: what it had kept up with its writes, and what it counted in memory. They differ
 // where memory has changed by itself.
 type SlotSum struct {
@@ -75,8 +68,8 @@ func (c *capture) end(err error) {
 }
 
 // mark begins an audit at an entry. FSM goroutine.
-func (m *shardMachine) mark(index uint64, from uint16, to store.Time) {
-	c := &capture{index: index, audit: m.store.Load().Audit(from, uint16(min(max(to, 0), store.SlotCount))), begun: time.Now(), done: make(chan struct{})}
+func (m *shardMachine) mark(index uint64, from, to uint16) {
+	c := &capture{index: index, audit: m.Store().Audit(from, to), begun: time.Now(), done: make(chan struct{})}
 	if old := m.capture.Swap(c); old != nil {
 		old.giveUp()
 	}

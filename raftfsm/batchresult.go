@@ -19,10 +19,10 @@ const (
 
 // encodeBatchResult gives up, with false, once that would be longer than bytesMax.
 func encodeBatchResult(did *store.BatchResult, bytesMax int) (b []byte, ok bool) {
-	b = appendArray(nil, batchResultFields)
-	b = appendUint(b, uint64(did.Unmet+1))
-	b = appendUint(b, uint64(did.Failed+1))
-	b = appendArray(b, len(did.Results))
+	b = AppendArray(nil, batchResultFields)
+	b = AppendUint(b, uint64(did.Unmet+1))
+	b = AppendUint(b, uint64(did.Failed+1))
+	b = AppendArray(b, len(did.Results))
 	for i := range did.Results {
 		r := &did.Results[i]
 		if len(b)+len(r.Previous) > bytesMax {
@@ -35,35 +35,35 @@ func encodeBatchResult(did *store.BatchResult, bytesMax int) (b []byte, ok bool)
 		if r.HasPrevious {
 			flags |= recordHasPrevious
 		}
-		b = appendArray(b, opResultFields)
-		b = appendUint(b, uint64(r.Status))
-		b = appendUint(b, uint64(flags))
-		b = appendUint(b, uint64(r.Version))
-		b = appendInt(b, r.Number)
-		b = appendUint(b, uint64(r.PreviousVersion))
-		b = appendBytes(b, r.Previous)
+		b = AppendArray(b, opResultFields)
+		b = AppendUint(b, uint64(r.Status))
+		b = AppendUint(b, uint64(flags))
+		b = AppendUint(b, uint64(r.Version))
+		b = AppendInt(b, r.Number)
+		b = AppendUint(b, uint64(r.PreviousVersion))
+		b = AppendBytes(b, r.Previous)
 	}
 	return b, len(b) <= bytesMax
 }
 
 func decodeBatchResult(data []byte) (*store.BatchResult, error) {
-	r := fieldReader{data: data}
-	r.fields("batch result", batchResultFields)
-	did := &store.BatchResult{Unmet: int(r.uintMax(store.BatchOpsMax)) - 1, Failed: int(r.uintMax(store.BatchOpsMax)) - 1}
-	for n := r.array(store.BatchOpsMax); n > 0 && r.err == nil; n-- {
-		r.fields("result", opResultFields)
-		result := store.Result{Status: store.Status(r.uintMax(255))}
-		flags := recordFlags(r.uintMax(255))
+	r := Reader{Data: data}
+	r.Fields("batch result", batchResultFields)
+	did := &store.BatchResult{Unmet: int(r.UintMax(store.BatchOpsMax)) - 1, Failed: int(r.UintMax(store.BatchOpsMax)) - 1}
+	for n := r.Array(store.BatchOpsMax); n > 0 && r.Err == nil; n-- {
+		r.Fields("result", opResultFields)
+		result := store.Result{Status: store.Status(r.UintMax(255))}
+		flags := recordFlags(r.UintMax(255))
 		result.Existed, result.HasPrevious = flags&recordExisted != 0, flags&recordHasPrevious != 0
-		result.Version, result.Number, result.PreviousVersion = store.Version(r.uint()), r.int(), store.Version(r.uint())
-		result.Previous = r.bytes()
+		result.Version, result.Number, result.PreviousVersion = store.Version(r.Uint()), r.Int(), store.Version(r.Uint())
+		result.Previous = r.Bytes()
 		did.Results = append(did.Results, result)
 	}
-	if r.err == nil && r.left() > 0 {
-		r.fail(errors.New("bytes after the end"))
+	if r.Err == nil && r.Left() > 0 {
+		r.Fail(errors.New("bytes after the end"))
 	}
-	if r.err != nil {
-		return nil, fmt.Errorf("what a batch came to: %w", r.err)
+	if r.Err != nil {
+		return nil, fmt.Errorf("what a batch came to: %w", r.Err)
 	}
 	return did, nil
 }

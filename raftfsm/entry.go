@@ -56,22 +56,22 @@ const (
 	entryPlain = 1
 )
 
-type entryKind uint8
+type Kind uint8
 
 const (
-	entryOps   entryKind = 1
-	entryOwn   entryKind = 2
-	entryTick  entryKind = 3
-	entryReap  entryKind = 4
-	entryClock entryKind = 5
+	KindOps   Kind = 1
+	KindOwn   Kind = 2
+	KindTick  Kind = 3
+	KindReap  Kind = 4
+	KindClock Kind = 5
 )
 
 // hasFormat reports whether entries of the kind exist in a format.
-func (k entryKind) hasFormat(format uint64) bool {
+func (k Kind) hasFormat(format uint64) bool {
 	switch k {
-	case entryOps:
+	case KindOps:
 		return entryPlain <= format && format <= entryFull
-	case entryClock:
+	case KindClock:
 		return format == entryWall
 	}
 	return format == entryPlain
@@ -91,10 +91,10 @@ type Session struct {
 	Attempt uint32
 }
 
-func (s *Session) none() bool { return s.Born == 0 || s.ClientID == [16]byte{} }
+func (s *Session) None() bool { return s.Born == 0 || s.ClientID == [16]byte{} }
 
-// sessionOp is one mutation with the identity of its sender.
-type sessionOp struct {
+// SessionOp is one mutation with the identity of its sender.
+type SessionOp struct {
 	Op      store.Op
 	Session Session
 	// row is the session's place in the entry; noRow: it has none.
@@ -109,18 +109,25 @@ type sessionRow struct {
 	lowest uint64
 }
 
-// entry is a decoded log entry of a shard. Which fields mean anything depends on Kind.
-type entry struct {
-	Kind     entryKind
+// Entry is a decoded log entry of a shard. Which fields mean anything depends on Kind.
+type Entry struct {
+	Kind     Kind
 	Time     store.Time
 	Sessions []sessionRow
-	Ops      []sessionOp
+	Ops      []SessionOp
 	Ranges   []shard.Range
 	Slot     uint16
 	Cutoff   store.Time
 	Limit    int
 	Offset   store.Time
 }
+
+// MarkEntry is the mark for the slots [from, to).
+func MarkEntry(from, to uint16) *Entry {
+	return &Entry{Kind: KindReap, Slot: from, Cutoff: store.Time(to), Limit: 0}
+}
+
+func (ent *Entry) isMark() bool { return ent.Kind == KindReap && ent.Limit == 0 }
 
 const (
 	opFields = 13
@@ -132,37 +139,44 @@ const (
 	flagReturnPrevious = 1 << 1
 	flagConditionShift = 4 // the condition's number sits in bits 4..7
 
-	// opOverhead bounds what an encoded op takes beyond key, value and old, with its session.
-	opOverhead = 112
+	// OpOverhead bounds what an encoded op takes beyond key, value and old, with its session.
+	OpOverhead = 112
 	// entryOpsMax bounds what decoding allocates for an entry's op list before it has read them.
 	entryOpsMax = 1 << 16
 )
 
-// encodedSize is an upper bound of an op's bytes inside an entry.
-func encodedSize(op *store.Op) int {
+// EncodedSize is an upper bound of an op's bytes inside an entry.
+func EncodedSize(op *store.Op) int {
 	if op.Batch != nil {
-		return (1+op.Batch.Len())*opOverhead + op.Batch.Bytes()
+		return (1+op.Batch.Len())*OpOverhead + op.Batch.Bytes()
 	}
-	return opOverhead + len(op.Key) + len(op.Value) + len(op.Old) + len(op.Lease)
+	return OpOverhead + len(op.Key) + len(op.Value) + len(op.Old) + len(op.Lease)
 }
 
-// entryEncoder builds entries in a buffer of its own. One goroutine's.
-type entryEncoder struct {
+// Encoder builds entries in a buffer of its own. One goroutine's.
+type Encoder struct {
 	buf []byte
-	// sessions of the entry being built, and for each of its ops which it is of.
+	// sessions and ops are those of the entry being built.
 	sessions []sessionRow
-	rows     []int32
+	ops      []addedOp
 	// full: one of them needs format 3.
 	full bool
 	// rowOf finds sessions where there are more than a few.
 	rowOf map[sessionName]int32
 }
 
+// addedOp is an operation, its session, and that session's row in the entry.
+type addedOp struct {
+	op      *store.Op
+	session *Session
+	row     int32
+}
+
 // encoderBytesMax is the largest buffer that an encoder keeps; one grown by a larger operation is let go.
 const encoderBytesMax = 1 << 20
 
 // done returns a copy of what was built: raft keeps it in its log, for as long as it may be sent to others.
-func (e *entryEncoder) done() []byte {
+func (e *Encoder) done() []byte {
 	data := bytes.Clone(e.buf)
 	if cap(e.buf) > encoderBytesMax {
 		e.buf = nil
@@ -170,86 +184,82 @@ func (e *entryEncoder) done() []byte {
 	return data
 }
 
-// encode returns an entry's bytes; they are the caller's.
-func (e *entryEncoder) encode(ent *entry) ([]byte, error) {
+// Encode returns an entry's bytes; they are the caller's.
+func (e *Encoder) Encode(ent *Entry) ([]byte, error) {
 	switch ent.Kind {
-	case entryOps:
-		e.beginOps()
+	case KindOps:
 		for i := range ent.Ops {
-			e.note(&ent.Ops[i].Op, &ent.Ops[i].Session)
+			e.Add(&ent.Ops[i].Op, &ent.Ops[i].Session)
 		}
-		e.headOps(ent.Time, len(ent.Ops))
-		for i := range ent.Ops {
-			e.op(i, &ent.Ops[i].Op, &ent.Ops[i].Session)
-		}
-	case entryOwn:
+		return e.EncodeOps(ent.Time), nil
+	case KindOwn:
 		e.begin(entryPlain, ent.Kind, ent.Time, 1)
-		e.buf = appendArray(e.buf, len(ent.Ranges))
+		e.buf = AppendArray(e.buf, len(ent.Ranges))
 		for _, r := range ent.Ranges {
-			e.buf = appendArray(e.buf, 2)
-			e.buf = appendUint(e.buf, uint64(r.From))
-			e.buf = appendUint(e.buf, uint64(r.To))
+			e.buf = AppendArray(e.buf, 2)
+			e.buf = AppendUint(e.buf, uint64(r.From))
+			e.buf = AppendUint(e.buf, uint64(r.To))
 		}
-	case entryTick:
+	case KindTick:
 		e.begin(entryPlain, ent.Kind, ent.Time, 0)
-	case entryReap:
+	case KindReap:
 		e.begin(entryPlain, ent.Kind, ent.Time, 3)
-		e.buf = appendUint(e.buf, uint64(ent.Slot))
-		e.buf = appendInt(e.buf, int64(ent.Cutoff))
-		e.buf = appendInt(e.buf, int64(ent.Limit))
-	case entryClock:
+		e.buf = AppendUint(e.buf, uint64(ent.Slot))
+		e.buf = AppendInt(e.buf, int64(ent.Cutoff))
+		e.buf = AppendInt(e.buf, int64(ent.Limit))
+	case KindClock:
 		e.begin(entryWall, ent.Kind, ent.Time, 1)
-		e.buf = appendInt(e.buf, int64(ent.Offset))
+		e.buf = AppendInt(e.buf, int64(ent.Offset))
 	default:
 		return nil, fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
 	}
 	return e.done(), nil
 }
 
-// encodeWrites is encode for an entry of these mutations.
-func (e *entryEncoder) encodeWrites(at store.Time, writes []*Write) []byte {
-	e.beginOps()
-	for _, w := range writes {
-		e.note(&w.Op, &w.Session)
+// Add adds an operation to the entry that EncodeOps returns. Neither argument may change until then.
+func (e *Encoder) Add(op *store.Op, session *Session) {
+	e.full = e.full || op.FormatLevel() >= entryFull
+	row := int32(noRow)
+	if !session.None() {
+		row = e.row(sessionName{session.ClientID, session.Born})
+		e.sessions[row].lowest = max(e.sessions[row].lowest, min(session.Lowest, session.Request))
 	}
-	e.headOps(at, len(writes))
-	for i, w := range writes {
-		e.op(i, &w.Op, &w.Session)
+	e.ops = append(e.ops, addedOp{op, session, row})
+}
+
+// EncodeOps returns an entry of the operations added since the last call. The bytes are the caller's.
+func (e *Encoder) EncodeOps(at store.Time) []byte {
+	e.headOps(at, len(e.ops))
+	for _, added := range e.ops {
+		switch {
+		case e.full:
+			e.buf = appendFullWrite(e.buf, added.op, added.session, added.row)
+		case len(e.sessions) == 0:
+			e.buf = appendOp(e.buf, added.op, added.session)
+		default:
+			e.buf = appendOnceOp(e.buf, added.op, added.session, added.row)
+		}
 	}
+	clear(e.ops)
+	clear(e.rowOf)
+	e.sessions, e.ops, e.full = e.sessions[:0], e.ops[:0], false
 	return e.done()
 }
 
-func (e *entryEncoder) begin(format uint64, kind entryKind, at store.Time, payload int) {
-	e.buf = appendArray(e.buf[:0], 3+payload)
-	e.buf = appendUint(e.buf, format)
-	e.buf = appendUint(e.buf, uint64(kind))
-	e.buf = appendInt(e.buf, int64(at))
-}
-
-// An entry of ops is built in three steps: note each op and its session, headOps, op for each.
-
-func (e *entryEncoder) beginOps() {
-	e.sessions, e.rows, e.full = e.sessions[:0], e.rows[:0], false
-	clear(e.rowOf)
+func (e *Encoder) begin(format uint64, kind Kind, at store.Time, payload int) {
+	e.buf = AppendArray(e.buf[:0], 3+payload)
+	e.buf = AppendUint(e.buf, format)
+	e.buf = AppendUint(e.buf, uint64(kind))
+	e.buf = AppendInt(e.buf, int64(at))
 }
 
 // sessionsFew is how many sessions are looked through one by one.
 const sessionsFew = 8
 
-func (e *entryEncoder) note(op *store.Op, s *Session) {
-	e.full = e.full || needsFull(op)
-	row := int32(noRow)
-	if !s.none() {
-		row = e.row(sessionName{s.ClientID, s.Born})
-		e.sessions[row].lowest = max(e.sessions[row].lowest, min(s.Lowest, s.Request))
-	}
-	e.rows = append(e.rows, row)
-}
-
 // row returns the place of a session, which is the last op's, most of the time.
-func (e *entryEncoder) row(name sessionName) int32 {
-	if n := len(e.rows); n > 0 && e.rows[n-1] != noRow && e.sessions[e.rows[n-1]].sessionName == name {
-		return e.rows[n-1]
+func (e *Encoder) row(name sessionName) int32 {
+	if n := len(e.ops); n > 0 && e.ops[n-1].row != noRow && e.sessions[e.ops[n-1].row].sessionName == name {
+		return e.ops[n-1].row
 	}
 	if len(e.sessions) <= sessionsFew {
 		for i := range e.sessions {
@@ -277,46 +287,35 @@ func (e *entryEncoder) row(name sessionName) int32 {
 	return row
 }
 
-func (e *entryEncoder) headOps(at store.Time, ops int) {
+func (e *Encoder) headOps(at store.Time, ops int) {
 	if len(e.sessions) == 0 && !e.full {
-		e.begin(entryPlain, entryOps, at, 1)
+		e.begin(entryPlain, KindOps, at, 1)
 	} else {
 		format := uint64(entryOnce)
 		if e.full {
 			format = entryFull
 		}
-		e.begin(format, entryOps, at, 2)
-		e.buf = appendArray(e.buf, len(e.sessions))
+		e.begin(format, KindOps, at, 2)
+		e.buf = AppendArray(e.buf, len(e.sessions))
 		for i := range e.sessions {
 			s := &e.sessions[i]
-			e.buf = appendArray(e.buf, sessionRowFields)
-			e.buf = appendBytes(e.buf, s.client[:])
-			e.buf = appendInt(e.buf, int64(at-s.born))
-			e.buf = appendUint(e.buf, s.lowest)
+			e.buf = AppendArray(e.buf, sessionRowFields)
+			e.buf = AppendBytes(e.buf, s.client[:])
+			e.buf = AppendInt(e.buf, int64(at-s.born))
+			e.buf = AppendUint(e.buf, s.lowest)
 		}
 	}
-	e.buf = appendArray(e.buf, ops)
-}
-
-func (e *entryEncoder) op(i int, op *store.Op, session *Session) {
-	switch {
-	case e.full:
-		e.buf = appendFullWrite(e.buf, op, session, e.rows[i])
-	case len(e.sessions) == 0:
-		e.buf = appendOp(e.buf, op, session)
-	default:
-		e.buf = appendOnceOp(e.buf, op, session, e.rows[i])
-	}
+	e.buf = AppendArray(e.buf, ops)
 }
 
 // appendOnceOp appends an op of format 2.
 func appendOnceOp(b []byte, op *store.Op, session *Session, row int32) []byte {
-	b = appendArray(b, onceFields)
-	b = appendUint(b, uint64(op.Kind))
-	b = appendUint(b, opFlags(op))
-	b = appendUint(b, uint64(row+1))
-	b = appendUint(b, session.Request)
-	b = appendUint(b, uint64(session.Attempt))
+	b = AppendArray(b, onceFields)
+	b = AppendUint(b, uint64(op.Kind))
+	b = AppendUint(b, opFlags(op))
+	b = AppendUint(b, uint64(row+1))
+	b = AppendUint(b, session.Request)
+	b = AppendUint(b, uint64(session.Attempt))
 	return appendOpRest(b, op)
 }
 
@@ -333,38 +332,38 @@ func opFlags(op *store.Op) uint64 {
 
 // appendOp appends an op of format 1.
 func appendOp(b []byte, op *store.Op, session *Session) []byte {
-	b = appendArray(b, opFields)
-	b = appendUint(b, uint64(op.Kind))
-	b = appendUint(b, opFlags(op))
+	b = AppendArray(b, opFields)
+	b = AppendUint(b, uint64(op.Kind))
+	b = AppendUint(b, opFlags(op))
 	if session.ClientID == ([16]byte{}) {
-		b = appendBytes(b, nil)
+		b = AppendBytes(b, nil)
 	} else {
-		b = appendBytes(b, session.ClientID[:])
+		b = AppendBytes(b, session.ClientID[:])
 	}
-	b = appendUint(b, session.Request)
-	b = appendUint(b, session.Lowest)
-	b = appendUint(b, uint64(session.Attempt))
+	b = AppendUint(b, session.Request)
+	b = AppendUint(b, session.Lowest)
+	b = AppendUint(b, uint64(session.Attempt))
 	return appendOpRest(b, op)
 }
 
 // appendOpRest appends what both formats end with.
 func appendOpRest(b []byte, op *store.Op) []byte {
-	b = appendBytes(b, op.Key)
-	b = appendBytes(b, op.Value)
+	b = AppendBytes(b, op.Key)
+	b = AppendBytes(b, op.Value)
 	if op.Kind == store.OpAttach {
-		b = appendBytes(b, op.Lease)
+		b = AppendBytes(b, op.Lease)
 	} else {
-		b = appendBytes(b, op.Old)
+		b = AppendBytes(b, op.Old)
 	}
-	b = appendInt(b, op.Delta)
-	b = appendInt(b, op.TTL)
-	b = appendUint(b, uint64(op.IfVersion))
-	return appendUint(b, uint64(op.ValueBytesMax))
+	b = AppendInt(b, op.Delta)
+	b = AppendInt(b, op.TTL)
+	b = AppendUint(b, uint64(op.IfVersion))
+	return AppendUint(b, uint64(op.ValueBytesMax))
 }
 
-// decodeEntry reads one entry. Keys and values are data's own. Anything this build doesn't know is ErrUnknownEntry.
-func decodeEntry(data []byte) (*entry, error) {
-	ent := new(entry)
+// Decode reads one entry. Keys and values are data's own. Anything this build doesn't know is ErrUnknownEntry.
+func Decode(data []byte) (*Entry, error) {
+	ent := new(Entry)
 	if err := ent.decode(data); err != nil {
 		return nil, err
 	}
@@ -372,27 +371,27 @@ func decodeEntry(data []byte) (*entry, error) {
 }
 
 // decode is decodeEntry into an entry whose lists are used again.
-func (ent *entry) decode(data []byte) error {
-	r := fieldReader{data: data}
-	fields := r.array(16)
-	format := r.uint()
-	*ent = entry{Kind: entryKind(r.uintMax(255)), Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
-	if r.err == nil && !ent.Kind.hasFormat(format) {
+func (ent *Entry) decode(data []byte) error {
+	r := entryReader{Reader{Data: data}}
+	fields := r.Array(16)
+	format := r.Uint()
+	*ent = Entry{Kind: Kind(r.UintMax(255)), Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
+	if r.Err == nil && !ent.Kind.hasFormat(format) {
 		return fmt.Errorf("%w: format %d of kind %d, this build reads up to %d", ErrUnknownEntry, format, ent.Kind, entryWall)
 	}
-	ent.Time = store.Time(r.int())
+	ent.Time = store.Time(r.Int())
 	want := 3
 	switch ent.Kind {
-	case entryOps:
+	case KindOps:
 		want = 4
 		if format != entryPlain {
 			want = 5
 			r.sessions(ent)
 		}
-		n := r.array(entryOpsMax)
+		n := r.Array(entryOpsMax)
 		ent.Ops = slices.Grow(ent.Ops, min(n, len(data)/batchFields))
-		for i := 0; i < n && r.err == nil; i++ {
-			ent.Ops = append(ent.Ops, sessionOp{row: noRow})
+		for i := 0; i < n && r.Err == nil; i++ {
+			ent.Ops = append(ent.Ops, SessionOp{row: noRow})
 			switch format {
 			case entryPlain:
 				r.op(&ent.Ops[i])
@@ -402,66 +401,69 @@ func (ent *entry) decode(data []byte) error {
 				r.fullWrite(ent, &ent.Ops[i])
 			}
 		}
-	case entryOwn:
+	case KindOwn:
 		want = 4
-		n := r.array(store.SlotCount)
-		for i := 0; i < n && r.err == nil; i++ {
+		n := r.Array(store.SlotCount)
+		for i := 0; i < n && r.Err == nil; i++ {
 			ent.Ranges = append(ent.Ranges, r.slotRange())
 		}
-	case entryTick:
-	case entryReap:
+	case KindTick:
+	case KindReap:
 		want = 6
-		ent.Slot = uint16(r.uintMax(store.SlotCount - 1))
-		ent.Cutoff = store.Time(r.int())
-		ent.Limit = int(r.uintMax(1 << 20))
-	case entryClock:
+		ent.Slot = uint16(r.UintMax(store.SlotCount - 1))
+		ent.Cutoff = store.Time(r.Int())
+		ent.Limit = int(r.UintMax(1 << 20))
+	case KindClock:
 		want = 4
-		ent.Offset = store.Time(r.int())
+		ent.Offset = store.Time(r.Int())
 	default:
 		return fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
 	}
-	if r.err == nil && fields != want {
-		r.err = fmt.Errorf("%d fields for kind %d, want %d", fields, ent.Kind, want)
+	if r.Err == nil && fields != want {
+		r.Err = fmt.Errorf("%d fields for kind %d, want %d", fields, ent.Kind, want)
 	}
-	if r.err == nil && r.left() != 0 {
-		r.err = fmt.Errorf("%d bytes after the end", r.left())
+	if r.Err == nil && r.Left() != 0 {
+		r.Err = fmt.Errorf("%d bytes after the end", r.Left())
 	}
-	if r.err != nil {
-		return fmt.Errorf("%w: %w", ErrUnknownEntry, r.err)
+	if r.Err != nil {
+		return fmt.Errorf("%w: %w", ErrUnknownEntry, r.Err)
 	}
 	return nil
 }
 
-func (r *fieldReader) sessions(ent *entry) {
-	n := r.array(entryOpsMax)
-	for i := 0; i < n && r.err == nil; i++ {
-		r.fields("session", sessionRowFields)
+// entryReader reads the parts of an entry.
+type entryReader struct{ Reader }
+
+func (r *entryReader) sessions(ent *Entry) {
+	n := r.Array(entryOpsMax)
+	for i := 0; i < n && r.Err == nil; i++ {
+		r.Fields("session", sessionRowFields)
 		var row sessionRow
-		client := r.bytes()
-		if r.err == nil && len(client) != len(row.client) {
-			r.fail(fmt.Errorf("client id of %d bytes", len(client)))
+		client := r.Bytes()
+		if r.Err == nil && len(client) != len(row.client) {
+			r.Fail(fmt.Errorf("client id of %d bytes", len(client)))
 		}
 		copy(row.client[:], client)
-		row.born = ent.Time - store.Time(r.int())
-		row.lowest = r.uint()
+		row.born = ent.Time - store.Time(r.Int())
+		row.lowest = r.Uint()
 		ent.Sessions = append(ent.Sessions, row)
 	}
 }
 
 // onceOp reads an op of format 2.
-func (r *fieldReader) onceOp(ent *entry, so *sessionOp) {
-	r.fields("op", onceFields)
-	so.Op.Kind = store.OpKind(r.uintMax(255))
+func (r *entryReader) onceOp(ent *Entry, so *SessionOp) {
+	r.Fields("op", onceFields)
+	so.Op.Kind = store.OpKind(r.UintMax(255))
 	r.opFlags(&so.Op)
-	so.row = int32(r.uintMax(uint64(len(ent.Sessions)))) - 1
-	so.Session.Request = r.uint()
-	so.Session.Attempt = uint32(r.uintMax(1<<32 - 1))
+	so.row = int32(r.UintMax(uint64(len(ent.Sessions)))) - 1
+	so.Session.Request = r.Uint()
+	so.Session.Attempt = uint32(r.UintMax(1<<32 - 1))
 	r.opRest(&so.Op)
 	so.nameSession(ent)
 }
 
 // nameSession fills in what the op's session says once for all its ops.
-func (so *sessionOp) nameSession(ent *entry) {
+func (so *SessionOp) nameSession(ent *Entry) {
 	if so.row != noRow {
 		row := &ent.Sessions[so.row]
 		so.Session.ClientID, so.Session.Born, so.Session.Lowest = row.client, row.born, row.lowest
@@ -469,47 +471,47 @@ func (so *sessionOp) nameSession(ent *entry) {
 }
 
 // op reads an op of format 1.
-func (r *fieldReader) op(so *sessionOp) {
-	r.fields("op", opFields)
-	so.Op.Kind = store.OpKind(r.uintMax(255))
+func (r *entryReader) op(so *SessionOp) {
+	r.Fields("op", opFields)
+	so.Op.Kind = store.OpKind(r.UintMax(255))
 	r.opFlags(&so.Op)
-	client := r.bytes()
+	client := r.Bytes()
 	if len(client) != 0 && len(client) != len(so.Session.ClientID) {
-		r.fail(fmt.Errorf("client id of %d bytes", len(client)))
+		r.Fail(fmt.Errorf("client id of %d bytes", len(client)))
 	}
 	copy(so.Session.ClientID[:], client)
-	so.Session.Request = r.uint()
-	so.Session.Lowest = r.uint()
-	so.Session.Attempt = uint32(r.uintMax(1<<32 - 1))
+	so.Session.Request = r.Uint()
+	so.Session.Lowest = r.Uint()
+	so.Session.Attempt = uint32(r.UintMax(1<<32 - 1))
 	r.opRest(&so.Op)
 }
 
-func (r *fieldReader) opFlags(op *store.Op) {
-	flags := r.uintMax(255)
+func (r *entryReader) opFlags(op *store.Op) {
+	flags := r.UintMax(255)
 	op.KeepTTL = flags&flagKeepTTL != 0
 	op.ReturnPrevious = flags&flagReturnPrevious != 0
 	op.Condition = store.Condition(flags >> flagConditionShift)
 }
 
-func (r *fieldReader) opRest(op *store.Op) {
-	op.Key = r.bytes()
-	op.Value = r.bytes()
+func (r *entryReader) opRest(op *store.Op) {
+	op.Key = r.Bytes()
+	op.Value = r.Bytes()
 	if op.Kind == store.OpAttach {
-		op.Lease = r.bytes()
+		op.Lease = r.Bytes()
 	} else {
-		op.Old = r.bytes()
+		op.Old = r.Bytes()
 	}
-	op.Delta = r.int()
-	op.TTL = r.int()
-	op.IfVersion = store.Version(r.uint())
-	op.ValueBytesMax = int(r.uintMax(1 << 40))
+	op.Delta = r.Int()
+	op.TTL = r.Int()
+	op.IfVersion = store.Version(r.Uint())
+	op.ValueBytesMax = int(r.UintMax(1 << 40))
 }
 
-func (r *fieldReader) slotRange() shard.Range {
-	r.fields("range", 2)
-	rng := shard.Range{From: uint16(r.uintMax(store.SlotCount)), To: uint16(r.uintMax(store.SlotCount))}
-	if r.err == nil && rng.From >= rng.To {
-		r.fail(fmt.Errorf("slots [%d, %d) are empty", rng.From, rng.To))
+func (r *entryReader) slotRange() shard.Range {
+	r.Fields("range", 2)
+	rng := shard.Range{From: uint16(r.UintMax(store.SlotCount)), To: uint16(r.UintMax(store.SlotCount))}
+	if r.Err == nil && rng.From >= rng.To {
+		r.Fail(fmt.Errorf("slots [%d, %d) are empty", rng.From, rng.To))
 	}
 	return rng
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-func sampleEntries() []entry {
-	return []entry{
-		{Kind: entryTick, Time: 1700000000000},
-		{Kind: entryReap, Time: 5, Slot: 16383, Cutoff: 4, Limit: 256},
-		{Kind: entryOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: 5461}, {From: 16000, To: 16384}}},
-		{Kind: entryOps, Time: 7, Ops: []sessionOp{
+func sampleEntries() []Entry {
+	return []Entry{
+		{Kind: KindTick, Time: 1700000000000},
+		{Kind: KindReap, Time: 5, Slot: 16383, Cutoff: 4, Limit: 256},
+		{Kind: KindOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: 5461}, {From: 16000, To: 16384}}},
+		{Kind: KindOps, Time: 7, Ops: []SessionOp{
 			{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v"), TTL: 1000, Condition: store.CondVersion, IfVersion: 9, ReturnPrevious: true},
 				Session: Session{ClientID: [16]byte{1, 2, 15: 3}, Request: 8, Lowest: 7, Attempt: 2}},
 			{Op: store.Op{Kind: store.OpSet, Key: []byte{0, 255}, KeepTTL: true, Condition: store.CondAbsent}},
@@ -27,11 +27,11 @@ func sampleEntries() []entry {
 			{Op: store.Op{Kind: store.OpExpire, Key: []byte("e"), TTL: math.MaxInt64}},
 			{Op: store.Op{Kind: store.OpTouch, Key: bytes.Repeat([]byte("x"), 300)}},
 		}},
-		{Kind: entryOps, Time: 8, Ops: []sessionOp{
+		{Kind: KindOps, Time: 8, Ops: []SessionOp{
 			{Op: store.Op{Kind: store.OpAttach, Key: []byte("{l}k"), Value: []byte("v"), Lease: []byte("{l}")}},
 			{Op: store.Op{Kind: store.OpDelete, Key: []byte("{l}"), Condition: store.CondAlone, IfVersion: 9}},
 		}},
-		{Kind: entryOps, Time: 1700000000000, Ops: []sessionOp{
+		{Kind: KindOps, Time: 1700000000000, Ops: []SessionOp{
 			{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: 1, ValueBytesMax: 8 << 20},
 				Session: Session{ClientID: [16]byte{1, 15: 3}, Born: 1699999990000, Request: 8, Lowest: 7, Attempt: 1}},
 			{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v")}},
@@ -40,11 +40,11 @@ func sampleEntries() []entry {
 			{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: math.MinInt64, TTL: math.MaxInt64, IfVersion: math.MaxUint64, ValueBytesMax: 1 << 40, Condition: 15},
 				Session: Session{ClientID: [16]byte{1, 15: 5}, Born: math.MinInt64, Request: math.MaxUint64, Lowest: math.MaxUint64, Attempt: math.MaxUint32}},
 		}},
-		{Kind: entryOps, Time: 1700000000000, Ops: []sessionOp{
+		{Kind: KindOps, Time: 1700000000000, Ops: []SessionOp{
 			{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v"), Condition: store.CondAbsent, ValueBytesMax: 8 << 20}},
 			{Op: batchOp(sampleBatch()), Session: Session{ClientID: [16]byte{1, 15: 3}, Born: 1699999990000, Request: 8, Lowest: 7, Attempt: 1}},
 		}},
-		{Kind: entryOps, Time: 1, Ops: []sessionOp{{Op: batchOp(&store.Batch{Then: []store.Op{{Kind: store.OpTouch, Key: []byte("k")}}})}}},
+		{Kind: KindOps, Time: 1, Ops: []SessionOp{{Op: batchOp(&store.Batch{Then: []store.Op{{Kind: store.OpTouch, Key: []byte("k")}}})}}},
 	}
 }
 
@@ -63,13 +63,13 @@ func batchOp(b *store.Batch) store.Op {
 }
 
 func TestEntryRoundTrip(t *testing.T) {
-	encoder := new(entryEncoder)
+	encoder := new(Encoder)
 	for _, want := range sampleEntries() {
-		data, err := encoder.encode(&want)
+		data, err := encoder.Encode(&want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := decodeEntry(data)
+		got, err := Decode(data)
 		if err != nil {
 			t.Fatalf("kind %d: %v", want.Kind, err)
 		}
@@ -86,26 +86,26 @@ func TestEntryRoundTrip(t *testing.T) {
 // Sessions stand in an entry once, however many ops they have and in whatever order.
 func TestEntrySessions(t *testing.T) {
 	for _, clients := range []int{1, 3, sessionsFew, sessionsFew + 1, 40} {
-		ent := &entry{Kind: entryOps, Time: 1000}
+		ent := &Entry{Kind: KindOps, Time: 1000}
 		for i := range 3 * clients {
-			op := sessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}}
+			op := SessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}}
 			if i%7 != 0 {
 				c := i * i % clients
 				op.Session = Session{ClientID: [16]byte{1, byte(c)}, Born: store.Time(900 + c%2), Request: uint64(i + 1), Lowest: uint64(i / 2), Attempt: 1}
 			}
 			ent.Ops = append(ent.Ops, op)
 		}
-		data, err := new(entryEncoder).encode(ent)
+		data, err := new(Encoder).Encode(ent)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := decodeEntry(data)
+		got, err := Decode(data)
 		if err != nil {
 			t.Fatal(err)
 		}
 		lowest := make(map[sessionName]uint64)
 		for _, op := range ent.Ops {
-			if name := (sessionName{op.Session.ClientID, op.Session.Born}); !op.Session.none() {
+			if name := (sessionName{op.Session.ClientID, op.Session.Born}); !op.Session.None() {
 				lowest[name] = max(lowest[name], op.Session.Lowest)
 			}
 		}
@@ -113,7 +113,7 @@ func TestEntrySessions(t *testing.T) {
 			t.Errorf("%d clients: %d sessions, want %d", clients, len(got.Sessions), len(lowest))
 		}
 		for i, op := range ent.Ops {
-			if want := op.Session; !want.none() {
+			if want := op.Session; !want.None() {
 				want.Lowest = lowest[sessionName{want.ClientID, want.Born}]
 				if got := got.Ops[i]; got.Session != want {
 					t.Errorf("%d clients, op %d: %+v, want %+v", clients, i, got.Session, want)
@@ -127,18 +127,18 @@ func TestEntrySessions(t *testing.T) {
 
 // The bytes of formats stand in logs: they may be read for ever, so they are pinned here.
 func TestEntryGolden(t *testing.T) {
-	golden := map[entryKind]string{
-		entryTick: "930103cf0000018bcfe56800",
-		entryReap: "96010405cd3fff04cd0100",
-		entryOwn:  "940102019292" + "00cd1555" + "92cd3e80cd4000",
+	golden := map[Kind]string{
+		KindTick: "930103cf0000018bcfe56800",
+		KindReap: "96010405cd3fff04cd0100",
+		KindOwn:  "940102019292" + "00cd1555" + "92cd3e80cd4000",
 	}
-	encoder := new(entryEncoder)
+	encoder := new(Encoder)
 	for _, ent := range sampleEntries() {
 		want, ok := golden[ent.Kind]
 		if !ok {
 			continue
 		}
-		data, err := encoder.encode(&ent)
+		data, err := encoder.Encode(&ent)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,11 +146,11 @@ func TestEntryGolden(t *testing.T) {
 			t.Errorf("kind %d: %s, want %s", ent.Kind, got, want)
 		}
 	}
-	op := entry{Kind: entryOps, Time: 1, Ops: []sessionOp{{
+	op := Entry{Kind: KindOps, Time: 1, Ops: []SessionOp{{
 		Op:      store.Op{Kind: store.OpSet, Key: []byte("key"), Value: []byte("value"), TTL: 9},
 		Session: Session{ClientID: [16]byte{0xaa}, Request: 3, Lowest: 2, Attempt: 1},
 	}}}
-	data, err := encoder.encode(&op)
+	data, err := encoder.Encode(&op)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,9 +159,9 @@ func TestEntryGolden(t *testing.T) {
 		t.Errorf("ops: %s, want %s", got, want)
 	}
 	op.Ops[0].Session.Born = 1
-	op.Ops = append(op.Ops, sessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}})
+	op.Ops = append(op.Ops, SessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}})
 	op.Time = 9
-	if data, err = encoder.encode(&op); err != nil {
+	if data, err = encoder.Encode(&op); err != nil {
 		t.Fatal(err)
 	}
 	const want2 = "9502010991" + "93c410aa0000000000000000000000000000000802" + "92" +
@@ -171,7 +171,7 @@ func TestEntryGolden(t *testing.T) {
 	}
 	op.Ops[1].Op = batchOp(&store.Batch{If: []store.Comparison{{Key: []byte("k"), Condition: store.CondVersion, Version: 5}},
 		Then: []store.Op{{Kind: store.OpTouch, Key: []byte("k")}}, Else: []store.Op{{Kind: store.OpGet, Key: []byte("k")}}, ResultBytesMax: 7})
-	if data, err = encoder.encode(&op); err != nil {
+	if data, err = encoder.Encode(&op); err != nil {
 		t.Fatal(err)
 	}
 	const want3 = "9503010991" + "93c410aa0000000000000000000000000000000802" + "92" +
@@ -183,8 +183,8 @@ func TestEntryGolden(t *testing.T) {
 }
 
 func TestDecodeEntryRefuses(t *testing.T) {
-	encoder := new(entryEncoder)
-	tick, err := encoder.encode(&entry{Kind: entryTick, Time: 1})
+	encoder := new(Encoder)
+	tick, err := encoder.Encode(&Entry{Kind: KindTick, Time: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,12 +206,12 @@ func TestDecodeEntryRefuses(t *testing.T) {
 		"empty range":             {0x94, 0x01, 0x02, 0x01, 0x91, 0x92, 0x05, 0x05},
 	}
 	for name, data := range cases {
-		if _, err := decodeEntry(data); !errors.Is(err, ErrUnknownEntry) {
+		if _, err := Decode(data); !errors.Is(err, ErrUnknownEntry) {
 			t.Errorf("%s: %v, want ErrUnknownEntry", name, err)
 		}
 	}
 	for n := range len(tick) {
-		if _, err := decodeEntry(tick[:n]); !errors.Is(err, ErrUnknownEntry) {
+		if _, err := Decode(tick[:n]); !errors.Is(err, ErrUnknownEntry) {
 			t.Errorf("cut at %d: %v", n, err)
 		}
 	}
@@ -222,7 +222,7 @@ func TestDecodeEntryBoundsAllocation(t *testing.T) {
 	// An op whose key claims 4 GiB.
 	data := []byte{0x94, 0x01, 0x01, 0x01, 0x91, 0x9d, 0x01, 0x00, 0xc0, 0x00, 0x00, 0x00, 0xc6, 0xff, 0xff, 0xff, 0xff}
 	allocated := testing.AllocsPerRun(10, func() {
-		if _, err := decodeEntry(data); err == nil {
+		if _, err := Decode(data); err == nil {
 			t.Fatal("no error")
 		}
 	})
@@ -232,42 +232,42 @@ func TestDecodeEntryBoundsAllocation(t *testing.T) {
 }
 
 func TestEncodedSizeIsABound(t *testing.T) {
-	encoder := new(entryEncoder)
+	encoder := new(Encoder)
 	for _, ent := range sampleEntries() {
 		for _, so := range ent.Ops {
-			data, err := encoder.encode(&entry{Kind: entryOps, Time: math.MaxInt64, Ops: []sessionOp{so}})
+			data, err := encoder.Encode(&Entry{Kind: KindOps, Time: math.MaxInt64, Ops: []SessionOp{so}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(data) > encodedSize(&so.Op)+16 {
-				t.Errorf("%+v takes %d bytes, bound %d", so, len(data), encodedSize(&so.Op))
+			if len(data) > EncodedSize(&so.Op)+16 {
+				t.Errorf("%+v takes %d bytes, bound %d", so, len(data), EncodedSize(&so.Op))
 			}
 		}
 	}
 }
 
 func FuzzDecodeEntry(f *testing.F) {
-	encoder := new(entryEncoder)
+	encoder := new(Encoder)
 	for _, ent := range sampleEntries() {
-		data, err := encoder.encode(&ent)
+		data, err := encoder.Encode(&ent)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		ent, err := decodeEntry(data)
+		ent, err := Decode(data)
 		if err != nil {
 			if !errors.Is(err, ErrUnknownEntry) {
 				t.Fatalf("untyped error: %v", err)
 			}
 			return
 		}
-		again, err := new(entryEncoder).encode(ent)
+		again, err := new(Encoder).Encode(ent)
 		if err != nil {
 			t.Fatal(err)
 		}
-		twice, err := decodeEntry(again)
+		twice, err := Decode(again)
 		if err != nil {
 			t.Fatalf("decoded %+v, encoded and decoded again: %v", ent, err)
 		}
@@ -275,7 +275,7 @@ func FuzzDecodeEntry(f *testing.F) {
 			t.Fatalf("decoded %+v, encoded and decoded again %+v", ent, twice)
 		}
 		// Sessions may have stood twice, or without ops, or with a lowest number that none of them has.
-		if thrice, err := new(entryEncoder).encode(twice); err != nil || !bytes.Equal(thrice, again) {
+		if thrice, err := new(Encoder).Encode(twice); err != nil || !bytes.Equal(thrice, again) {
 			t.Fatalf("decoded %+v, encoded %x, again %x, %v", ent, again, thrice, err)
 		}
 	})
@@ -284,19 +284,63 @@ func FuzzDecodeEntry(f *testing.F) {
 // A list of writes makes the same entry as a list of operations.
 func TestEncodeWrites(t *testing.T) {
 	for _, ent := range sampleEntries() {
-		if ent.Kind != entryOps {
+		if ent.Kind != KindOps {
 			continue
 		}
-		var writes []*Write
+		var writes []*SessionOp
 		for _, so := range ent.Ops {
-			writes = append(writes, &Write{Op: so.Op, Session: so.Session})
+			writes = append(writes, &SessionOp{Op: so.Op, Session: so.Session})
 		}
-		want, err := new(entryEncoder).encode(&ent)
+		want, err := new(Encoder).Encode(&ent)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := new(entryEncoder).encodeWrites(ent.Time, writes); !bytes.Equal(got, want) {
+		if got := encodeOps(new(Encoder), ent.Time, writes); !bytes.Equal(got, want) {
 			t.Errorf("% x, want % x", got, want)
 		}
 	}
+}
+
+func sampleWrites(n int) []*SessionOp {
+	var writes []*SessionOp
+	for i := range n {
+		writes = append(writes, &SessionOp{
+			Op:      store.Op{Kind: store.OpSet, Key: []byte("0123456789abcdef"), Value: make([]byte, 128), ValueBytesMax: 8 << 20},
+			Session: Session{ClientID: [16]byte{1}, Request: uint64(1000 + i), Lowest: 990, Attempt: 1}})
+	}
+	return writes
+}
+
+// BenchmarkEntry is what one operation costs on its way into an entry and out of it.
+func BenchmarkEntry(b *testing.B) {
+	writes := sampleWrites(64)
+	encoder := new(Encoder)
+	data := encodeOps(encoder, 1, writes)
+	perOp := func(b *testing.B) {
+		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(writes)), "ns/operation")
+	}
+	b.Run("encode", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			encodeOps(encoder, 1, writes)
+		}
+		perOp(b)
+	})
+	b.Run("decode", func(b *testing.B) {
+		b.ReportAllocs()
+		ent := new(Entry)
+		for b.Loop() {
+			if err := ent.decode(data); err != nil {
+				b.Fatal(err)
+			}
+		}
+		perOp(b)
+	})
+}
+
+func encodeOps(e *Encoder, at store.Time, ops []*SessionOp) []byte {
+	for _, op := range ops {
+		e.Add(&op.Op, &op.Session)
+	}
+	return e.EncodeOps(at)
 }

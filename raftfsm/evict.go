@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -22,35 +21,6 @@ import (
 // replicas stay equal whatever each knows of reads, watches see deletes, and a key that was written meanwhile stays. So does one that has become
 // a lease, which no version tells: a lock would be gone without its holder's knowing. The policy is the cluster's, in the meta group's state; a leader
 // goes by the reads that came to its own node.
-type Eviction uint8
-
-const (
-	EvictNone Eviction = iota // writes are refused at the limit
-	EvictLRU                  // of some keys at random, those that were not used for longest
-	EvictTTL                  // only keys that expire, those first that do so next
-)
-
-var evictionNames = [...]string{EvictNone: "none", EvictLRU: "lru", EvictTTL: "ttl"}
-
-func (e Eviction) String() string { return evictionNames[e] }
-
-// ParseEviction is String's inverse.
-func ParseEviction(name string) (Eviction, error) {
-	for e, n := range evictionNames {
-		if n == name {
-			return Eviction(e), nil
-		}
-	}
-	return EvictNone, fmt.Errorf("%q: want none, lru or ttl", name)
-}
-
-// check refuses a policy that a newer build has written.
-func (e Eviction) check() error {
-	if int(e) >= len(evictionNames) {
-		return fmt.Errorf("eviction policy %d, this build knows up to %d", e, len(evictionNames)-1)
-	}
-	return nil
-}
 
 const (
 	// evictKeysMax is how many keys an entry deletes at most: a fraction of a millisecond.
@@ -101,9 +71,9 @@ func (s *scheduler) evict() {
 func (s *scheduler) keepRecency(keep bool) {
 	for _, g := range s.host.Groups() {
 		if _, m, err := g.life(); err == nil && keep {
-			m.store.Load().KeepRecency()
+			m.Store().KeepRecency()
 		} else if err == nil {
-			m.store.Load().ForgetRecency()
+			m.Store().ForgetRecency()
 		}
 	}
 }
@@ -123,7 +93,7 @@ func (s *scheduler) evictBy(policy Eviction) {
 			l.sizes = nil
 			continue
 		}
-		surplus := l.surplus(m.store.Load())
+		surplus := l.surplus(m.Store())
 		if surplus == 0 {
 			continue
 		}
@@ -184,7 +154,7 @@ func (s *scheduler) relieve(l *life, m *shardMachine, policy Eviction, surplus i
 	defer cancel()
 	surplus -= s.reapFirst(ctx, l, m, surplus)
 	for policy != EvictNone && surplus > 0 && ctx.Err() == nil {
-		freed, keys := s.evictSlice(ctx, l, m.store.Load(), policy, surplus)
+		freed, keys := s.evictSlice(ctx, l, m.Store(), policy, surplus)
 		if keys == 0 {
 			return // nothing is left that may go, or it could not be logged: the next beat, or the next leader, goes on
 		}
@@ -196,13 +166,13 @@ func (s *scheduler) relieve(l *life, m *shardMachine, policy Eviction, surplus i
 func (s *scheduler) reapFirst(ctx context.Context, l *life, m *shardMachine, surplus int64) (freed int64) {
 	ctx, cancel := context.WithTimeout(ctx, evictBeats*memoryBeat/2)
 	defer cancel()
-	before := m.store.Load().MemoryStats().Live()
+	before := m.Store().MemoryStats().Live()
 	for sent := 0; sent < evictReapsMax && freed < surplus; {
 		r := l.reapDue(ctx, m, evictReaps, evictKeysMax)
 		if sent += r.slices; r.keys == 0 {
 			break // nothing is left, or it could not be logged in time
 		}
-		freed = before - m.store.Load().MemoryStats().Live()
+		freed = before - m.Store().MemoryStats().Live()
 	}
 	return freed
 }
@@ -218,14 +188,14 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	} else {
 		victims = from.Coldest(max(evictSamples*limit, 64), limit)
 	}
-	ent := entry{Kind: entryOps}
+	ent := Entry{Kind: KindOps}
 	for size, i := 0, 0; i < len(victims); i++ {
 		v := &victims[i]
 		op := store.Op{Kind: store.OpDelete, Key: v.Key, Condition: store.CondAlone, IfVersion: v.Version}
-		if size += encodedSize(&op); i > 0 && size > s.host.cfg.Proposer.EntryBytesMax {
+		if size += EncodedSize(&op); i > 0 && size > s.host.cfg.Proposer.EntryBytesMax {
 			break
 		}
-		ent.Ops = append(ent.Ops, sessionOp{Op: op})
+		ent.Ops = append(ent.Ops, SessionOp{Op: op})
 	}
 	if len(ent.Ops) == 0 {
 		return 0, 0
@@ -234,7 +204,7 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	if err != nil {
 		return 0, 0
 	}
-	for i, r := range response.(opResults).results {
+	for i, r := range response.(Results).All {
 		if r.Status == store.StatusOK {
 			freed += int64(victims[i].Bytes)
 			keys++

@@ -24,7 +24,9 @@ func newEvictionTest(t *testing.T, policy Eviction) (c *memberTest, lead *testNo
 
 func (c *memberTest) setEviction(policy Eviction) {
 	c.t.Helper()
-	if err := c.change(func(s *ClusterState) (*ClusterState, error) { return s.withEviction(&metaEntry{Eviction: policy}) }); err != nil {
+	if err := c.change(func(s *ClusterState) (*ClusterState, error) {
+		return s.With(&MetaEntry{Kind: KindEviction, Eviction: policy})
+	}); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -100,7 +102,7 @@ func TestEvictionLeavesViewsAlone(t *testing.T) {
 				}
 				write(3 * testMemoryLimit / 2 / len(value))
 				c.converged(1)
-				held := func(n *testNode) *store.Store { _, m, _ := n.group(1).life(); return m.store.Load() }
+				held := func(n *testNode) *store.Store { _, m, _ := n.group(1).life(); return m.Store() }
 				before, on := held(lead).Stats().Keys, lead
 				for _, n := range c.nodes {
 					if !test.leader && n != lead {
@@ -170,17 +172,17 @@ func TestEvictionForAnOldReport(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		used := m.store.Load().MemoryStats().Live()
+		used := m.Store().MemoryStats().Live()
 		lead.host.memory.note(lead.id, transport.MemoryReport{Used: uint64(used), Limit: uint64(used)})
-		surplus := l.surplus(m.store.Load())
+		surplus := l.surplus(m.Store())
 		if surplus < used/11 || surplus > used/9 {
 			t.Fatalf("at the limit of %d bytes, %d are to go", used, surplus)
 		}
 		lead.host.scheduler.relieve(l, m, EvictLRU, surplus)
-		if now := m.store.Load().MemoryStats().Live(); now > used*19/20 {
+		if now := m.Store().MemoryStats().Live(); now > used*19/20 {
 			t.Fatalf("%d bytes of %d are left", now, used)
 		}
-		if more := l.surplus(m.store.Load()); more > surplus/10 {
+		if more := l.surplus(m.Store()); more > surplus/10 {
 			t.Errorf("%d bytes were to go, and %d more for the same report", surplus, more)
 		}
 	})
@@ -209,7 +211,7 @@ func TestEvictionForAVoterThatIsBehind(t *testing.T) {
 			time.Sleep(memoryBeat) // virtual
 		}
 		_, m, _ := lead.group(1).life()
-		if left := m.store.Load().Stats().Keys; left < keys*2/3 {
+		if left := m.Store().Stats().Keys; left < keys*2/3 {
 			t.Errorf("%d of %d keys are left", left, keys)
 		}
 	})
@@ -234,7 +236,7 @@ func TestEvictionByTTL(t *testing.T) {
 			time.Sleep(memoryBeat / 20) // virtual
 		}
 		_, m, _ := lead.group(1).life()
-		stats := m.store.Load().Stats()
+		stats := m.Store().Stats()
 		if use := lead.host.Memory(); err == nil || use.Evicted == 0 || stats.Keys-stats.Expiring != int64(kept) || stats.Expiring > 50 {
 			t.Errorf("%d keys without a TTL were written, then %v; %+v, %+v", kept, err, stats, use)
 		}
@@ -265,7 +267,7 @@ func TestEvictionSparesWhatHasBecomeALease(t *testing.T) {
 		}()
 		synctest.Wait()
 		go func() {
-			_, keys := n.host.scheduler.evictSlice(t.Context(), l, m.store.Load(), EvictTTL, 1<<30)
+			_, keys := n.host.scheduler.evictSlice(t.Context(), l, m.Store(), EvictTTL, 1<<30)
 			evicted <- keys
 		}()
 		synctest.Wait()
@@ -366,7 +368,7 @@ func TestScansGiveWayToWrites(t *testing.T) {
 			if i == 2*testMemoryLimit/size {
 				for _, n := range c.nodes {
 					_, m, _ := n.group(1).life()
-					v, err := m.store.Load().FreezeRange(nil, nil)
+					v, err := m.Store().FreezeRange(nil, nil)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -406,7 +408,7 @@ func TestScanBringsNoNodeToItsLimit(t *testing.T) {
 		}
 		for _, n := range c.nodes {
 			_, m, _ := n.group(1).life()
-			if _, err := m.store.Load().FreezeRange(nil, nil); err != nil {
+			if _, err := m.Store().FreezeRange(nil, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -448,7 +450,7 @@ func TestEvictionBesideViews(t *testing.T) {
 				}
 				write(2 * room)
 				_, m, _ := lead.group(1).life()
-				defer open(m.store.Load())()
+				defer open(m.Store())()
 				before := lead.host.Memory().Evicted
 				write(room / 20)
 				if evicted := lead.host.Memory().Evicted - before; evicted > 3*room/20 {
@@ -489,17 +491,17 @@ func TestSnapshotCostsACacheNothing(t *testing.T) {
 				}
 				write(3 * testMemoryLimit / 2 / size)
 				_, m, _ := lead.group(1).life()
-				before := m.store.Load().Stats().Keys
+				before := m.Store().Stats().Keys
 				least := before
 				for range 3 {
 					_, frozen, _ := on.group(1).life()
-					v := frozen.store.Load().Freeze()
+					v := frozen.Store().Freeze()
 					for i := range 60 {
 						if i == 20 {
 							v.Close()
 						}
 						write(10)
-						least = min(least, m.store.Load().Stats().Keys)
+						least = min(least, m.Store().Stats().Keys)
 					}
 				}
 				t.Logf("%d keys before, %d at least, %d writes refused", before, least, refused)

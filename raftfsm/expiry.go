@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -44,16 +43,6 @@ type reaped struct {
 	took   time.Duration // to apply it here
 }
 
-// String is what of it is the same on all replicas.
-func (r reaped) String() string { return fmt.Sprint(r.keys) }
-
-// reap applies a slice. How long it took is for the pace of further ones alone.
-func (m *shardMachine) reap(s *store.Store, ent *entry) reaped {
-	began := m.clock.Monotonic()
-	keys := s.Reap(ent.Slot, ent.Cutoff, ent.Limit)
-	return reaped{keys: keys, took: m.clock.Monotonic() - began}
-}
-
 // reap is the scheduler's job: it removes expired keys of the shards led here.
 func (s *scheduler) reap() {
 	cfg := &s.host.cfg.Reaping
@@ -86,7 +75,7 @@ func (s *scheduler) groupsDue() (due []*Group) {
 		if _, err := l.leading(); err != nil {
 			continue
 		}
-		if first, any := m.store.Load().NextExpiry(); any && first <= l.now() {
+		if first, any := m.Store().NextExpiry(); any && first <= l.now() {
 			due = append(due, g)
 		}
 	}
@@ -128,7 +117,7 @@ func (s *scheduler) reapGroup(g *Group) reaped {
 // reapDue removes at most limit expired keys of each of at most so many slots, all at once.
 func (l *life) reapDue(ctx context.Context, m *shardMachine, slots, limit int) (sum reaped) {
 	now := l.now()
-	due := m.store.Load().DueSlots(now, slots)
+	due := m.Store().DueSlots(now, slots)
 	results := make([]reaped, len(due))
 	var running sync.WaitGroup
 	for i, slot := range due {
@@ -144,7 +133,7 @@ func (l *life) reapDue(ctx context.Context, m *shardMachine, slots, limit int) (
 
 // reap removes at most limit keys of a slot that have expired by then.
 func (l *life) reap(ctx context.Context, slot uint16, by store.Time, limit int) reaped {
-	response, err := l.proposer.entry(ctx, &entry{Kind: entryReap, Slot: slot, Cutoff: by, Limit: limit})
+	response, err := l.proposer.entry(ctx, &Entry{Kind: KindReap, Slot: slot, Cutoff: by, Limit: limit})
 	if err != nil {
 		return reaped{}
 	}

@@ -38,7 +38,7 @@ const (
 	codeArray32  = 0xdd
 )
 
-func appendArray(b []byte, n int) []byte {
+func AppendArray(b []byte, n int) []byte {
 	switch {
 	case n < 16:
 		return append(b, codeFixArray|byte(n))
@@ -48,7 +48,7 @@ func appendArray(b []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(b, codeArray32), uint32(n))
 }
 
-func appendUint(b []byte, v uint64) []byte {
+func AppendUint(b []byte, v uint64) []byte {
 	switch {
 	case v <= 0x7f:
 		return append(b, byte(v))
@@ -62,10 +62,10 @@ func appendUint(b []byte, v uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, codeUint64), v)
 }
 
-func appendInt(b []byte, v int64) []byte {
+func AppendInt(b []byte, v int64) []byte {
 	switch {
 	case v >= 0:
-		return appendUint(b, uint64(v))
+		return AppendUint(b, uint64(v))
 	case v >= -32:
 		return append(b, byte(v))
 	case v >= -1<<7:
@@ -78,8 +78,8 @@ func appendInt(b []byte, v int64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, codeInt64), uint64(v))
 }
 
-// appendBytes tells nil from empty, as the library does.
-func appendBytes(b, v []byte) []byte {
+// AppendBytes tells nil from empty, as the library does.
+func AppendBytes(b, v []byte) []byte {
 	n := len(v)
 	switch {
 	case v == nil:
@@ -94,44 +94,44 @@ func appendBytes(b, v []byte) []byte {
 	return append(b, v...)
 }
 
-// fieldReader reads fields and keeps the first error; after it every field reads as zero.
-type fieldReader struct {
-	data []byte
+// Reader reads fields and keeps the first error; after it every field reads as zero.
+type Reader struct {
+	Data []byte
 	at   int // of what is left: <= len(data)
-	err  error
+	Err  error
 }
 
-func (r *fieldReader) left() int { return len(r.data) - r.at }
+func (r *Reader) Left() int { return len(r.Data) - r.at }
 
-func (r *fieldReader) fail(err error) {
-	if r.err == nil {
-		r.err = err
+func (r *Reader) Fail(err error) {
+	if r.Err == nil {
+		r.Err = err
 	}
-	r.at = len(r.data)
+	r.at = len(r.Data)
 }
 
 // take returns the next n bytes; nil: they aren't there.
-func (r *fieldReader) take(n int) []byte {
-	if n > r.left() {
-		r.fail(io.ErrUnexpectedEOF)
+func (r *Reader) take(n int) []byte {
+	if n > r.Left() {
+		r.Fail(io.ErrUnexpectedEOF)
 		return nil
 	}
 	r.at += n
-	return r.data[r.at-n : r.at : r.at]
+	return r.Data[r.at-n : r.at : r.at]
 }
 
 // code returns the first byte of a field; Nil, which reads as zero everywhere, after an error.
-func (r *fieldReader) code() byte {
-	if r.at >= len(r.data) {
-		r.fail(io.ErrUnexpectedEOF)
+func (r *Reader) code() byte {
+	if r.at >= len(r.Data) {
+		r.Fail(io.ErrUnexpectedEOF)
 		return codeNil
 	}
 	r.at++
-	return r.data[r.at-1]
+	return r.Data[r.at-1]
 }
 
 // big reads a big-endian number of 1, 2, 4 or 8 bytes.
-func (r *fieldReader) big(size int) uint64 {
+func (r *Reader) big(size int) uint64 {
 	b := r.take(size)
 	if b == nil {
 		return 0
@@ -147,8 +147,8 @@ func (r *fieldReader) big(size int) uint64 {
 	return binary.BigEndian.Uint64(b)
 }
 
-// int reads any whole number. One above MaxInt64 wraps around, so that uint can wrap it back.
-func (r *fieldReader) int() int64 {
+// Int reads any whole number. One above MaxInt64 wraps around, so that uint can wrap it back.
+func (r *Reader) Int() int64 {
 	c := r.code()
 	if c <= 0x7f || c >= 0xe0 {
 		return int64(int8(c))
@@ -171,22 +171,22 @@ func (r *fieldReader) int() int64 {
 	case codeInt32:
 		return int64(int32(r.big(4)))
 	}
-	r.fail(fmt.Errorf("code %#x where a number is wanted", c))
+	r.Fail(fmt.Errorf("code %#x where a number is wanted", c))
 	return 0
 }
 
-func (r *fieldReader) uint() uint64 { return uint64(r.int()) }
+func (r *Reader) Uint() uint64 { return uint64(r.Int()) }
 
-func (r *fieldReader) uintMax(most uint64) uint64 {
-	v := r.uint()
+func (r *Reader) UintMax(most uint64) uint64 {
+	v := r.Uint()
 	if v > most {
-		r.fail(fmt.Errorf("%d where at most %d is allowed", v, most))
+		r.Fail(fmt.Errorf("%d where at most %d is allowed", v, most))
 		return 0
 	}
 	return v
 }
 
-func (r *fieldReader) array(most int) int {
+func (r *Reader) Array(most int) int {
 	c := r.code()
 	n := uint64(0)
 	switch {
@@ -197,25 +197,25 @@ func (r *fieldReader) array(most int) int {
 	case c == codeArray32:
 		n = r.big(4)
 	default:
-		r.fail(fmt.Errorf("code %#x where an array is wanted", c))
+		r.Fail(fmt.Errorf("code %#x where an array is wanted", c))
 	}
 	if n > uint64(most) {
-		r.fail(fmt.Errorf("array of %d, at most %d are allowed", n, most))
+		r.Fail(fmt.Errorf("array of %d, at most %d are allowed", n, most))
 		return 0
 	}
 	return int(n)
 }
 
-// fields opens an array that must have so many.
-func (r *fieldReader) fields(what string, want int) {
-	if n := r.array(want); r.err == nil && n != want {
-		r.fail(fmt.Errorf("%s of %d fields, want %d", what, n, want))
+// Fields opens an array that must have so many.
+func (r *Reader) Fields(what string, want int) {
+	if n := r.Array(want); r.Err == nil && n != want {
+		r.Fail(fmt.Errorf("%s of %d fields, want %d", what, n, want))
 	}
 }
 
-// bytes returns a field's bytes, nil where there are none. They are the reader's own: nothing is copied, so a claimed
+// Bytes returns a field's bytes, nil where there are none. They are the reader's own: nothing is copied, so a claimed
 // length costs nothing.
-func (r *fieldReader) bytes() []byte {
+func (r *Reader) Bytes() []byte {
 	c := r.code()
 	n := uint64(0)
 	switch {
@@ -230,30 +230,30 @@ func (r *fieldReader) bytes() []byte {
 	case c == codeBin32 || c == codeStr32:
 		n = r.big(4)
 	default:
-		r.fail(fmt.Errorf("code %#x where bytes are wanted", c))
+		r.Fail(fmt.Errorf("code %#x where bytes are wanted", c))
 	}
 	switch {
 	case n == 0:
 		return nil
-	case n > uint64(r.left()):
-		r.fail(fmt.Errorf("%d bytes claimed, %d left", n, r.left()))
+	case n > uint64(r.Left()):
+		r.Fail(fmt.Errorf("%d bytes claimed, %d left", n, r.Left()))
 		return nil
 	}
 	return r.take(int(n))
 }
 
-// fieldWriter writes fields to a stream and keeps the first error.
-type fieldWriter struct {
-	enc *msgpack.Encoder
-	err error
+// Writer writes fields to a stream and keeps the first error.
+type Writer struct {
+	Enc *msgpack.Encoder
+	Err error
 }
 
-func (w *fieldWriter) note(err error) {
-	if w.err == nil {
-		w.err = err
+func (w *Writer) note(err error) {
+	if w.Err == nil {
+		w.Err = err
 	}
 }
-func (w *fieldWriter) array(n int)    { w.note(w.enc.EncodeArrayLen(n)) }
-func (w *fieldWriter) uint(v uint64)  { w.note(w.enc.EncodeUint(v)) }
-func (w *fieldWriter) int(v int64)    { w.note(w.enc.EncodeInt(v)) }
-func (w *fieldWriter) bytes(b []byte) { w.note(w.enc.EncodeBytes(b)) }
+func (w *Writer) Array(n int)    { w.note(w.Enc.EncodeArrayLen(n)) }
+func (w *Writer) Uint(v uint64)  { w.note(w.Enc.EncodeUint(v)) }
+func (w *Writer) Int(v int64)    { w.note(w.Enc.EncodeInt(v)) }
+func (w *Writer) Bytes(b []byte) { w.note(w.Enc.EncodeBytes(b)) }

@@ -127,7 +127,7 @@ func (l *life) meet(ctx context.Context, d *Demand, began time.Time) error {
 // hasReached tells whether the state is at least as new as an answer was.
 func (l *life) hasReached(s Seen) bool {
 	return l.fsm.applied.load() >= s.Index &&
-		(s.Version == 0 || l.fsm.machine.(*shardMachine).store.Load().Version() >= s.Version)
+		(s.Version == 0 || l.fsm.machine.(*shardMachine).Store().Version() >= s.Version)
 }
 
 // inquire returns a question that was sent less than so long ago, or is yet to be.

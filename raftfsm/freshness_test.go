@@ -370,7 +370,7 @@ func TestATokenIsNotMetByWhatASnapshotReplaced(t *testing.T) {
 				t.Errorf("it says that it shows %+v, when %+v was demanded", shows, whole)
 			}
 		}
-		if reads[0].machine.store.Load() == before {
+		if reads[0].machine.Store() == before {
 			t.Error("it caught up without a snapshot: the test proves nothing")
 		}
 	})

@@ -18,21 +18,21 @@ import (
 // machine is the state that a group replicates: shardMachine holds keys, metaMachine the cluster's own state.
 // All methods but persist run on raft's FSM goroutine.
 type machine interface {
-	// apply applies one command entry. An error stops the replica: it means that the entry can't be read, not
+	// Apply applies one command entry. An error stops the replica: it means that the entry can't be read, not
 	// that an operation was refused.
-	apply(index uint64, data []byte) (response any, err error)
+	Apply(index uint64, data []byte) (response any, err error)
 	// freeze captures the state at index in O(slots) and returns what writes it out beside later applies.
 	freeze(index uint64) (frozen, error)
-	// restore builds the state of a snapshot aside and swaps it in once all of it was read and checked.
-	restore(r io.Reader) (index uint64, err error)
+	// Restore builds the state of a snapshot aside and swaps it in once all of it was read and checked.
+	Restore(r io.Reader) (index uint64, err error)
 }
 
 // frozen is a machine's state at one index.
 type frozen interface {
-	persist(w io.Writer) error
-	// sharedBytes is how much of it is not a copy yet, and becomes one as it is overwritten.
-	sharedBytes() int64
-	release()
+	Persist(w io.Writer) error
+	// SharedBytes is how much of it is not a copy yet, and becomes one as it is overwritten.
+	SharedBytes() int64
+	Release()
 }
 
 // fsm adapts a machine to raft. It keeps the applied index itself, since raft's own moves when entries are
@@ -99,7 +99,7 @@ func (f *fsm) apply(log raft.Log) (response any, err error) {
 			return nil, err
 		}
 	}
-	return f.machine.apply(log.Index, log.Data)
+	return f.machine.Apply(log.Index, log.Data)
 }
 
 // Snapshot implements raft.FSM.
@@ -127,7 +127,7 @@ func (f *fsm) load(source io.Reader) error {
 	if f.halted {
 		return ErrStopped
 	}
-	index, err := f.machine.restore(source)
+	index, err := f.machine.Restore(source)
 	if err != nil {
 		if f.running.Load() {
 			f.halted = true
@@ -149,9 +149,9 @@ type fsmSnapshot struct {
 func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	var out io.Writer = sink
 	if f := s.fsm; f.pace != nil {
-		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log, haste: haste(s.state.sharedBytes())}
+		out = &paced{ctx: f.ctx, out: sink, pace: f.pace, log: f.log, haste: haste(s.state.SharedBytes())}
 	}
-	if err := s.state.persist(out); err != nil {
+	if err := s.state.Persist(out); err != nil {
 		if errors.Is(err, store.ErrDamaged) {
 			s.fsm.damaged.Store(true)
 		}
@@ -160,7 +160,7 @@ func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-func (s *fsmSnapshot) Release() { s.state.release() }
+func (s *fsmSnapshot) Release() { s.state.Release() }
 
 // appliedIndex is the index of the last entry that the machine holds, with waiting.
 type appliedIndex struct {

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"strings"
@@ -14,7 +15,7 @@ import (
 func TestFailedInstallStopsTheReplica(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		var haltedBy error
-		f := &fsm{machine: newShardMachine(1, &manualClock{}), halt: func(err error) { haltedBy = err }}
+		f := &fsm{machine: testMachine(), halt: func(err error) { haltedBy = err }}
 		f.running.Store(running)
 		err := f.Restore(io.NopCloser(strings.NewReader("not a snapshot")))
 		if !errors.Is(err, ErrBadSnapshot) {
@@ -59,4 +60,19 @@ func TestAppliedIndexWaits(t *testing.T) {
 	if len(a.waiting) != 0 {
 		t.Errorf("%d waiters are left", len(a.waiting))
 	}
+}
+
+func testMachine() *shardMachine {
+	return newShardMachine(1, 1, NewSystemClock(), newAuditor(VerifyConfig{}))
+}
+
+func snapshotOf(t *testing.T, m *shardMachine) []byte {
+	t.Helper()
+	state := m.Freeze(1)
+	defer state.Release()
+	var out bytes.Buffer
+	if err := state.Persist(&out); err != nil {
+		t.Fatal(err)
+	}
+	return out.Bytes()
 }

@@ -11,13 +11,6 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// Member is one replica of a group's first configuration.
-type Member struct {
-	Node    shard.NodeID
-	Replica shard.ReplicaID
-	Voter   bool
-}
-
 // GroupSpec names a shard's replica on this node.
 type GroupSpec struct {
 	Shard   shard.ID
@@ -55,10 +48,9 @@ func newGroup(h *Host, spec GroupSpec) *Group {
 	g.replica = replica{host: h, group: spec.Shard, id: spec.Replica,
 		log: h.cfg.Logger.With("shard", spec.Shard, "replica", spec.Replica),
 		newMachine: func() machine {
-			m := newShardMachine(spec.Shard, h.cfg.Clock)
-			m.reverses, m.replica, m.auditor = spec.Replica%2 == 1, spec.Replica, h.auditor
+			m := newShardMachine(spec.Shard, spec.Replica, h.cfg.Clock, h.auditor)
 			if h.cfg.HistoryBytes > 0 {
-				m.keepHistory(h.cfg.HistoryBytes)
+				m.KeepHistory(h.cfg.HistoryBytes)
 			}
 			return m
 		},
@@ -82,7 +74,7 @@ func (g *Group) life() (*life, *shardMachine, error) {
 // NoteUse has keys count as read now, for EvictLRU.
 func (g *Group) NoteUse(keys [][]byte) {
 	if _, m, err := g.life(); err == nil {
-		m.store.Load().NoteUse(keys)
+		m.Store().NoteUse(keys)
 	}
 }
 
@@ -92,10 +84,10 @@ func (g *Group) prepare(ctx context.Context, l *life, lead *leadTerm) error {
 		return err
 	}
 	m := l.fsm.machine.(*shardMachine)
-	if len(g.spec.Ranges) == 0 || len(m.store.Load().OwnedSlots()) > 0 {
+	if len(g.spec.Ranges) == 0 || len(m.Store().OwnedSlots()) > 0 {
 		return nil
 	}
-	_, err := l.proposer.entry(ctx, &entry{Kind: entryOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
+	_, err := l.proposer.entry(ctx, &Entry{Kind: KindOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
 	return err
 }
 
@@ -238,7 +230,7 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 	} else if err := r.lead(); err != nil {
 		return nil, err
 	}
-	r.Store = m.store.Load() // after the age: what it tells of is in any later state
+	r.Store = m.Store() // after the age: what it tells of is in any later state
 	r.opened = r.Store.Version()
 	return r, nil
 }
@@ -300,7 +292,7 @@ func (r *Read) Meets(d *Demand) error {
 // the store that was there is not the one to read from.
 func (r *Read) hasReached(s Seen) bool {
 	reached := r.life.hasReached(s)
-	r.Store = r.machine.store.Load()
+	r.Store = r.machine.Store()
 	if reached {
 		r.opened = max(r.opened, s.Version) // or the answer would say that it shows less than was demanded
 	}
@@ -316,14 +308,14 @@ func (r *Read) Seen(latest store.Version) Seen {
 	if latest == 0 {
 		latest = r.Store.Version()
 	}
-	return Seen{Version: max(r.opened, latest), Index: r.machine.reached.Load()}
+	return Seen{Version: max(r.opened, latest), Index: r.machine.Reached()}
 }
 
 // Freeze is the store's FreezeRange. The view ends with the replica's life, and when another store takes this one's place: it would hold all of its
 // memory, and a damaged replica must serve nobody. Errors: store.ErrTooManyViews, store.ErrViewBroken.
 func (r *Read) Freeze(from, to []byte) (*store.RangeView, error) {
 	v, err := r.Store.FreezeRange(from, to)
-	if err == nil && (r.life.ctx.Err() != nil || r.machine.store.Load() != r.Store) { // the views there were are broken already
+	if err == nil && (r.life.ctx.Err() != nil || r.machine.Store() != r.Store) { // the views there were are broken already
 		v.Close()
 		return nil, store.ErrViewBroken
 	}
@@ -406,7 +398,7 @@ func (r *Read) logExpiry() (own bool, err error) {
 	}
 	l, done := r.life, make(chan struct{})
 	if l.expiring.CompareAndSwap(nil, &done) {
-		_, err := l.proposer.entry(r.ctx, &entry{Kind: entryTick})
+		_, err := l.proposer.entry(r.ctx, &Entry{Kind: KindTick})
 		l.expiring.Store(nil)
 		close(done)
 		if err != nil {
@@ -538,7 +530,7 @@ func (g *Group) Status() Status {
 		if lead := l.leads.Load(); lead != nil {
 			s.ClockStep = lead.clock.Load().held
 		}
-		st := m.store.Load()
+		st := m.Store()
 		stats := st.Stats()
 		s.Keys, s.Bytes, s.Expiring = uint64(stats.Keys), uint64(stats.Bytes), uint64(stats.Expiring)
 		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.replica.host.Alarm(g.spec.Shard), st.Reads()

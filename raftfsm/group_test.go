@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -68,7 +69,7 @@ func TestViewsEndWithTheirStore(t *testing.T) {
 			return r
 		}
 		for name, end := range map[string]func(){
-			"another store": func() { _, m, _ := g.life(); m.swap(store.New(formatLimits), m.sessions) },
+			"another store": func() { _, m, _ := g.life(); m.Restore(bytes.NewReader(snapshotOf(t, m))) },
 			"another life": func() {
 				if err := g.replica.restart(t.Name()); err != nil {
 					t.Fatal(err)

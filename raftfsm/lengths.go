@@ -6,12 +6,12 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// unmarshal is the library's, but refuses a value in which a length says more than there can be. The library believes it: it makes a slice as long as an
+// Unmarshal is the library's, but refuses a value in which a length says more than there can be. The library believes it: it makes a slice as long as an
 // array claims to be before it reads the first element, so that a few garbled bytes would take all memory.
-func unmarshal(data []byte, v any) error {
-	r := fieldReader{data: data}
-	if r.skip(0); r.err != nil {
-		return r.err
+func Unmarshal(data []byte, v any) error {
+	r := Reader{Data: data}
+	if r.skip(0); r.Err != nil {
+		return r.Err
 	}
 	return msgpack.Unmarshal(data, v)
 }
@@ -20,7 +20,7 @@ func unmarshal(data []byte, v any) error {
 const nestedMax = 32
 
 // skip passes over one value of any kind.
-func (r *fieldReader) skip(depth int) {
+func (r *Reader) skip(depth int) {
 	c := r.code()
 	switch {
 	case c <= 0x7f || c >= 0xe0: // a number
@@ -82,16 +82,16 @@ const (
 var errNested = errors.New("nested too deeply")
 
 // skipElements passes over so many values, each of which has a byte at least.
-func (r *fieldReader) skipElements(n uint64, depth int) {
+func (r *Reader) skipElements(n uint64, depth int) {
 	switch {
-	case n > uint64(r.left()):
-		r.take(r.left() + 1) // which there isn't
+	case n > uint64(r.Left()):
+		r.take(r.Left() + 1) // which there isn't
 		return
 	case depth == nestedMax:
-		r.fail(errNested)
+		r.Fail(errNested)
 		return
 	}
-	for ; n > 0 && r.err == nil; n-- {
+	for ; n > 0 && r.Err == nil; n-- {
 		r.skip(depth + 1)
 	}
 }

@@ -27,18 +27,18 @@ func TestSkipAnyValue(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := fieldReader{data: data}
-		if r.skip(0); r.err != nil || r.left() != 0 {
-			t.Errorf("%.20v, code %#x: %d of %d bytes are left, %v", v, data[0], r.left(), len(data), r.err)
+		r := Reader{Data: data}
+		if r.skip(0); r.Err != nil || r.Left() != 0 {
+			t.Errorf("%.20v, code %#x: %d of %d bytes are left, %v", v, data[0], r.Left(), len(data), r.Err)
 		}
-		r = fieldReader{data: data[:len(data)-1]}
-		if r.skip(0); r.err == nil {
+		r = Reader{Data: data[:len(data)-1]}
+		if r.skip(0); r.Err == nil {
 			t.Errorf("%.20v, code %#x: nobody noticed that a byte is missing", v, data[0])
 		}
 	}
-	r := fieldReader{data: bytes.Repeat([]byte{codeFixArray | 1}, 1<<20)}
-	if r.skip(0); r.err != errNested {
-		t.Errorf("a million arrays within each other: %v", r.err)
+	r := Reader{Data: bytes.Repeat([]byte{codeFixArray | 1}, 1<<20)}
+	if r.skip(0); r.Err != errNested {
+		t.Errorf("a million arrays within each other: %v", r.Err)
 	}
 }
 

@@ -104,7 +104,7 @@ func (c *memberTest) Standing(_ context.Context, group shard.ID, m Member) (Stan
 // Promoted implements Cluster.
 func (c *memberTest) Promoted(_ context.Context, group shard.ID, id shard.ReplicaID) error {
 	return c.change(func(s *ClusterState) (*ClusterState, error) {
-		return s.withPromoted(&metaEntry{Group: group, Replica: id})
+		return s.With(&MetaEntry{Kind: KindPromoted, Group: group, Replica: id})
 	})
 }
 
@@ -123,7 +123,7 @@ func (c *memberTest) replace(node shard.NodeID) shard.ReplicaID {
 	c.t.Helper()
 	old, _ := c.State().MemberOn(1, node)
 	if err := c.change(func(s *ClusterState) (*ClusterState, error) {
-		return s.withReplaced(&metaEntry{Group: 1, Replica: old.Replica})
+		return s.With(&MetaEntry{Kind: KindReplace, Group: 1, Replica: old.Replica})
 	}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -135,20 +135,27 @@ func (c *memberTest) replace(node shard.NodeID) shard.ReplicaID {
 func (c *memberTest) want(nodes ...shard.NodeID) {
 	c.t.Helper()
 	err := c.change(func(s *ClusterState) (*ClusterState, error) {
-		next := s.change()
-		described := next.shard(1)
-		next.changed[1] = true
-		var replicas []shard.Replica
+		next := *s
+		described, _ := s.Map.Shard(1)
+		described.Replicas, described.Preferred = nil, ""
 		for _, id := range nodes {
 			r, ok := s.Map.ReplicaOn(1, id)
 			if !ok {
-				r = shard.Replica{ID: next.fresh(), Node: id}
+				r = shard.Replica{ID: next.NextReplica, Node: id}
+				next.NextReplica++
 			}
-			replicas = append(replicas, r)
+			described.Replicas = append(described.Replicas, r)
 		}
-		described.Replicas = replicas
-		described.Preferred = next.leastPreferred(described)
-		return next.done()
+		before, _ := s.Map.Shard(1)
+		for _, r := range described.Replicas { // the first voter by id that the shard did not prefer, if there is one
+			if r.Voter && (described.Preferred == "" || described.Preferred == before.Preferred ||
+				r.Node != before.Preferred && r.Node < described.Preferred) {
+				described.Preferred = r.Node
+			}
+		}
+		var err error
+		next.Map, err = s.Map.WithReplicas(described)
+		return &next, err
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -574,7 +581,7 @@ func TestTooFewToReplace(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 		old, _ := c.State().MemberOn(1, "n1")
-		_, err := c.State().withReplaced(&metaEntry{Group: 1, Replica: old.Replica})
+		_, err := c.State().With(&MetaEntry{Kind: KindReplace, Group: 1, Replica: old.Replica})
 		if !errors.Is(err, ErrLastVoter) {
 			t.Errorf("the last voter: %v", err)
 		}

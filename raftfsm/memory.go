@@ -105,7 +105,7 @@ func (m *memory) isOver() bool {
 func (h *Host) memoryStats() (sum store.MemoryStats) {
 	for _, g := range h.Groups() {
 		if _, m, err := g.life(); err == nil {
-			sum.Add(m.store.Load().MemoryStats())
+			sum.Add(m.Store().MemoryStats())
 		}
 	}
 	return sum
@@ -114,8 +114,8 @@ func (h *Host) memoryStats() (sum store.MemoryStats) {
 // breakRanges ends the scans of one moment for which a store here keeps anything.
 func (h *Host) breakRanges() {
 	for _, g := range h.Groups() {
-		if _, m, err := g.life(); err == nil && m.store.Load().MemoryStats().Scans > 0 {
-			m.store.Load().BreakRanges()
+		if _, m, err := g.life(); err == nil && m.Store().MemoryStats().Scans > 0 {
+			m.Store().BreakRanges()
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (l *life) pressed() *MemoryError {
 // to the log: only there can be told whether it was, and a refusal would hide that. Those that were refused before are not among them, or else the
 // retries of an overload, and of each change of leaders, would fill a full node further.
 func (l *life) grows(op *store.Op, session *Session) bool {
-	if session.Attempt > 1 && !session.none() || !l.fsm.machine.(*shardMachine).store.Load().Grows(uint16(shard.SlotOf(op.Key)), op) {
+	if session.Attempt > 1 && !session.None() || !l.fsm.machine.(*shardMachine).Store().Grows(uint16(shard.SlotOf(op.Key)), op) {
 		return false
 	}
 	l.replica.host.memory.refused.Add(1)

@@ -232,7 +232,7 @@ func TestDeletesEndALimitDuringASnapshot(t *testing.T) {
 		}
 		c.converged(1)
 		_, m, _ := limited.group(1).life()
-		v := m.store.Load().Freeze()
+		v := m.Store().Freeze()
 		defer v.Close()
 		for _, slot := range v.Slots() {
 			if err := v.Slot(slot, func(store.Item) error { return nil }); err != nil {
@@ -265,7 +265,7 @@ func TestGrowthIsTakenDuringASnapshot(t *testing.T) {
 			set(keys)
 		}
 		_, m, _ := limited.group(1).life()
-		defer m.store.Load().Freeze().Close()
+		defer m.Store().Freeze().Close()
 		for i := range keys / 10 {
 			set(i)
 		}
@@ -290,7 +290,7 @@ func TestAuditsGiveWayToWrites(t *testing.T) {
 			set(keys)
 		}
 		_, m, _ := lead.group(1).life()
-		audit := &capture{audit: m.store.Load().Audit(0, store.SlotCount), begun: time.Now(), done: make(chan struct{})} // which nobody counts
+		audit := &capture{audit: m.Store().Audit(0, store.SlotCount), begun: time.Now(), done: make(chan struct{})} // which nobody counts
 		m.capture.Store(audit)
 		for i := range keys / 3 {
 			set(i)
@@ -299,7 +299,7 @@ func TestAuditsGiveWayToWrites(t *testing.T) {
 		select {
 		case <-audit.done:
 		default:
-			t.Errorf("the audit goes on; %+v", m.store.Load().MemoryStats())
+			t.Errorf("the audit goes on; %+v", m.Store().MemoryStats())
 		}
 	})
 }

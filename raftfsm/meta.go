@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -33,13 +34,26 @@ func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 	return m
 }
 
+// metaMachine adapts the cluster's state machine to machine.
+type metaMachine struct{ *MetaMachine }
+
+func newMetaMachine(changed func()) *metaMachine { return &metaMachine{NewMetaMachine(changed)} }
+
+func (m *metaMachine) freeze(index uint64) (frozen, error) {
+	state := m.State()
+	if state == nil {
+		return nil, errors.New("the cluster has no state yet")
+	}
+	return state.Freeze(index), nil
+}
+
 // plant logs the cluster's first state where there is none. Every first member knows it from the bootstrap
 // plan, so whoever leads first logs the same.
 func (m *Meta) plant(ctx context.Context, l *life, _ *leadTerm) error {
-	if m.seed == nil || l.fsm.machine.(*metaMachine).state.Load() != nil {
+	if m.seed == nil || l.fsm.machine.(*metaMachine).State() != nil {
 		return nil
 	}
-	return m.change(ctx, l, &metaEntry{Kind: metaInit, State: m.seed})
+	return m.change(ctx, l, &MetaEntry{Kind: KindInit, State: m.seed})
 }
 
 // State returns the cluster's state as this replica has applied it; nil before the first entry.
@@ -48,7 +62,7 @@ func (m *Meta) State() *ClusterState {
 	if l == nil {
 		return nil
 	}
-	return l.fsm.machine.(*metaMachine).state.Load()
+	return l.fsm.machine.(*metaMachine).State()
 }
 
 // Changed returns a channel that is closed at the next change of State.
@@ -75,7 +89,7 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 	if _, err := l.leading(); err != nil {
 		return 0, err
 	}
-	if state := l.fsm.machine.(*metaMachine).state.Load(); state != nil {
+	if state := l.fsm.machine.(*metaMachine).State(); state != nil {
 		known, ok := state.Map.Node(node)
 		if !ok {
 			return 0, fmt.Errorf("%w: node %q is not of this cluster", ErrBadMeta, node)
@@ -84,7 +98,7 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 			return state.Map.Epoch(), nil
 		}
 	}
-	state, err := m.commit(ctx, l, &metaEntry{Kind: metaSetNode, Node: node, Address: address, Incarnation: incarnation})
+	state, err := m.commit(ctx, l, &MetaEntry{Kind: KindSetNode, Node: node, Address: address, Incarnation: incarnation})
 	if err != nil {
 		return 0, err
 	}
@@ -95,12 +109,12 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 // says so. Whoever runs the old one must wipe it: see StartJoiner. Whether its group can do without it is the caller's to
 // find out. Leader only. Errors: ErrStaleReplica, ErrLastVoter, and those of writes.
 func (m *Meta) Replace(ctx context.Context, group shard.ID, old shard.ReplicaID) (*ClusterState, error) {
-	return m.lead(ctx, &metaEntry{Kind: metaReplace, Group: group, Replica: old})
+	return m.lead(ctx, &MetaEntry{Kind: KindReplace, Group: group, Replica: old})
 }
 
 // Promoted records that a replica has a vote. It may be repeated. Leader only; errors as those of Replace.
 func (m *Meta) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID) error {
-	_, err := m.lead(ctx, &metaEntry{Kind: metaPromoted, Group: group, Replica: id})
+	_, err := m.lead(ctx, &MetaEntry{Kind: KindPromoted, Group: group, Replica: id})
 	return err
 }
 
@@ -108,13 +122,13 @@ func (m *Meta) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID)
 // returns the state that says so. incarnation is the one in which the node is known: if it is in another by then, nothing
 // is done. Leader only; errors as those of Replace.
 func (m *Meta) Rejoin(ctx context.Context, node shard.NodeID, address string, incarnation uint64) (*ClusterState, error) {
-	return m.lead(ctx, &metaEntry{Kind: metaRejoin, Node: node, Address: address, Incarnation: incarnation})
+	return m.lead(ctx, &MetaEntry{Kind: KindRejoin, Node: node, Address: address, Incarnation: incarnation})
 }
 
 // RaiseLevel raises the cluster's format level, unless it is as high already, and returns the state after it. Whether every node
 // supports the level is the caller's to find out: one that doesn't stops, and can't come back. Leader only; errors as those of Replace.
 func (m *Meta) RaiseLevel(ctx context.Context, level uint32) (*ClusterState, error) {
-	return m.lead(ctx, &metaEntry{Kind: metaRaise, Level: level})
+	return m.lead(ctx, &MetaEntry{Kind: KindRaise, Level: level})
 }
 
 // ErrEvictionLevel: the cluster's format level is below EvictionLevel.
@@ -125,11 +139,11 @@ func (m *Meta) SetEviction(ctx context.Context, policy Eviction) (*ClusterState,
 	if state := m.State(); state != nil && state.FormatLevel < EvictionLevel {
 		return nil, ErrEvictionLevel
 	}
-	return m.lead(ctx, &metaEntry{Kind: metaEviction, Eviction: policy})
+	return m.lead(ctx, &MetaEntry{Kind: KindEviction, Eviction: policy})
 }
 
 // lead replicates a change if this replica leads.
-func (m *Meta) lead(ctx context.Context, ent *metaEntry) (*ClusterState, error) {
+func (m *Meta) lead(ctx context.Context, ent *MetaEntry) (*ClusterState, error) {
 	l, err := m.replica.leading()
 	if err != nil {
 		return nil, err
@@ -144,7 +158,7 @@ func (m *Meta) IsLeader() bool {
 }
 
 // commit replicates a change and returns the state after it, or a later one.
-func (m *Meta) commit(ctx context.Context, l *life, ent *metaEntry) (*ClusterState, error) {
+func (m *Meta) commit(ctx context.Context, l *life, ent *MetaEntry) (*ClusterState, error) {
 	if err := m.change(ctx, l, ent); err != nil {
 		return nil, err
 	}
@@ -155,8 +169,8 @@ func (m *Meta) commit(ctx context.Context, l *life, ent *metaEntry) (*ClusterSta
 }
 
 // change replicates one change of the cluster's state.
-func (m *Meta) change(ctx context.Context, l *life, ent *metaEntry) error {
-	data, err := encodeMetaEntry(ent)
+func (m *Meta) change(ctx context.Context, l *life, ent *MetaEntry) error {
+	data, err := EncodeMeta(ent)
 	if err != nil {
 		return err
 	}
@@ -169,4 +183,25 @@ func (m *Meta) change(ctx context.Context, l *life, ent *metaEntry) error {
 	}
 	refused, _ := response.(error)
 	return refused
+}
+
+// broadcast wakes all who wait for the next change.
+type broadcast struct {
+	mu sync.Mutex
+	ch chan struct{}
+}
+
+func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
+
+func (b *broadcast) wait() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.ch
+}
+
+func (b *broadcast) notify() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	close(b.ch)
+	b.ch = make(chan struct{})
 }

@@ -12,7 +12,7 @@ import (
 // what happened meanwhile, must do nothing.
 
 // withReplaced gives one replica's place to a fresh id, which does not vote yet.
-func (s *ClusterState) withReplaced(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withReplaced(ent *MetaEntry) (*ClusterState, error) {
 	c := s.change()
 	if err := c.replace(ent.Group, ent.Replica); err != nil {
 		return nil, err
@@ -21,7 +21,7 @@ func (s *ClusterState) withReplaced(ent *metaEntry) (*ClusterState, error) {
 }
 
 // withRejoined gives fresh ids to all replicas of a node that came back without its data, and begins its next life.
-func (s *ClusterState) withRejoined(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withRejoined(ent *MetaEntry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	switch {
 	case !ok:
@@ -42,7 +42,7 @@ func (s *ClusterState) withRejoined(ent *metaEntry) (*ClusterState, error) {
 }
 
 // withPromoted notes that a replica votes.
-func (s *ClusterState) withPromoted(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withPromoted(ent *MetaEntry) (*ClusterState, error) {
 	members, ok := s.Members(ent.Group)
 	at := slices.IndexFunc(members, func(m Member) bool { return m.Replica == ent.Replica })
 	switch {
@@ -57,7 +57,7 @@ func (s *ClusterState) withPromoted(ent *metaEntry) (*ClusterState, error) {
 }
 
 // withLevel raises the format level. It never goes back: what was written at a level stays.
-func (s *ClusterState) withLevel(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withLevel(ent *MetaEntry) (*ClusterState, error) {
 	if ent.Level <= s.FormatLevel {
 		return s, nil
 	}
@@ -70,7 +70,7 @@ func (s *ClusterState) withLevel(ent *metaEntry) (*ClusterState, error) {
 }
 
 // withEviction sets what leaders delete to make room.
-func (s *ClusterState) withEviction(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withEviction(ent *MetaEntry) (*ClusterState, error) {
 	if ent.Eviction == s.Eviction {
 		return s, nil
 	}
@@ -252,4 +252,66 @@ func (s *ClusterState) GroupsOn(node shard.NodeID) (groups []shard.ID) {
 		}
 	}
 	return groups
+}
+
+// Survivor is who goes on with a group after a recovery.
+type Survivor struct {
+	Node shard.NodeID
+	// Replica holds what is left of the group; 0: nothing is left, and a fresh one begins empty.
+	Replica shard.ReplicaID
+}
+
+// Recovered is the state of a cluster that is rebuilt from survivors, under another cluster id: each group has one voter, the
+// survivor under the id that it has, and fresh ids, without a vote, in the place of all its other replicas. Nodes that are not
+// among the survivors begin another life. Every group must have a survivor.
+//
+// This state may be older than the replicas: survivors may have ids that it has not heard of. newest is the highest that is
+// known to have been given out, so that none is given out again.
+func (s *ClusterState) Recovered(clusterID string, survivors map[shard.ID]Survivor, nodes []shard.NodeID, newest shard.ReplicaID) (*ClusterState, error) {
+	c := s.change()
+	c.nextReplica = max(c.nextReplica, newest+1)
+	for i, m := range c.meta {
+		c.meta[i] = c.recovered(m, survivors[shard.MetaGroup])
+	}
+	for i := range c.shards {
+		described := &c.shards[i]
+		who, ok := survivors[described.ID]
+		if !ok {
+			return nil, fmt.Errorf("%w: nobody goes on with shard %d", ErrBadMeta, described.ID)
+		}
+		c.changed[described.ID] = true
+		described.Preferred = who.Node
+		// If nothing is left of the shard, and none of its nodes, the survivor's node takes a replica over.
+		if !slices.ContainsFunc(described.Replicas, func(r shard.Replica) bool { return r.Node == who.Node }) {
+			described.Replicas[0].Node = who.Node
+		}
+		for j, r := range described.Replicas {
+			m := c.recovered(memberOf(r), who)
+			described.Replicas[j].ID, described.Replicas[j].Voter = m.Replica, m.Voter
+		}
+	}
+	next, err := c.done()
+	if err != nil {
+		return nil, err
+	}
+	next.ClusterID = clusterID
+	for _, n := range next.Map.Nodes() {
+		if slices.Contains(nodes, n.ID) {
+			continue
+		}
+		n.Incarnation = shard.NextLife(n.Incarnation)
+		if next.Map, err = next.Map.WithNode(n); err != nil {
+			return nil, err
+		}
+	}
+	return next, nil
+}
+
+// recovered is what becomes of a group's member: the only voter on the survivor's node, a fresh one without a vote elsewhere.
+func (c *stateChange) recovered(m Member, who Survivor) Member {
+	m.Voter = m.Node == who.Node
+	if m.Replica = who.Replica; !m.Voter || who.Replica == 0 {
+		m.Replica = c.fresh()
+	}
+	return m
 }

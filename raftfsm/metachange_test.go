@@ -2,13 +2,10 @@ package raftfsm
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -26,13 +23,13 @@ func testState(t testing.TB) *ClusterState {
 }
 
 // metaApply sends an entry through its encoding to a machine.
-func metaApply(t *testing.T, m *metaMachine, ent *metaEntry) error {
+func metaApply(t *testing.T, m *MetaMachine, ent *MetaEntry) error {
 	t.Helper()
-	data, err := encodeMetaEntry(ent)
+	data, err := EncodeMeta(ent)
 	if err != nil {
 		t.Fatal(err)
 	}
-	response, err := m.apply(1, data)
+	response, err := m.Apply(1, data)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,10 +37,10 @@ func metaApply(t *testing.T, m *metaMachine, ent *metaEntry) error {
 	return refused
 }
 
-func newTestMachine(t *testing.T) *metaMachine {
+func newTestMachine(t *testing.T) *MetaMachine {
 	t.Helper()
-	m := newMetaMachine(func() {})
-	if err := metaApply(t, m, &metaEntry{Kind: metaInit, State: testState(t)}); err != nil {
+	m := NewMetaMachine(func() {})
+	if err := metaApply(t, m, &MetaEntry{Kind: KindInit, State: testState(t)}); err != nil {
 		t.Fatal(err)
 	}
 	return m
@@ -53,7 +50,7 @@ func newTestMachine(t *testing.T) *metaMachine {
 func TestRaiseLevel(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
-	if err := metaApply(t, m, &metaEntry{Kind: metaRaise, Level: FormatLevel}); err != nil {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindRaise, Level: FormatLevel}); err != nil {
 		t.Fatal(err)
 	}
 	raised := m.state.Load()
@@ -61,15 +58,15 @@ func TestRaiseLevel(t *testing.T) {
 		t.Errorf("level %d at epoch %d, before %d at %d", raised.FormatLevel, raised.Map.Epoch(), before.FormatLevel, before.Map.Epoch())
 	}
 	for _, level := range []uint32{0, 1, FormatLevel} {
-		if err := metaApply(t, m, &metaEntry{Kind: metaRaise, Level: level}); err != nil || m.state.Load() != raised {
+		if err := metaApply(t, m, &MetaEntry{Kind: KindRaise, Level: level}); err != nil || m.state.Load() != raised {
 			t.Errorf("raised to %d after that: %v, state %+v", level, err, m.state.Load())
 		}
 	}
-	data, err := encodeMetaEntry(&metaEntry{Kind: metaRaise, Level: FormatLevel + 1})
+	data, err := EncodeMeta(&MetaEntry{Kind: KindRaise, Level: FormatLevel + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.apply(9, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(9, data); !errors.Is(err, ErrUnknownEntry) {
 		t.Errorf("a level of a newer build: %v", err)
 	}
 }
@@ -79,7 +76,7 @@ func TestSetEviction(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
 	for range 2 {
-		if err := metaApply(t, m, &metaEntry{Kind: metaEviction, Eviction: EvictTTL}); err != nil {
+		if err := metaApply(t, m, &MetaEntry{Kind: KindEviction, Eviction: EvictTTL}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -87,23 +84,20 @@ func TestSetEviction(t *testing.T) {
 	if set.Eviction != EvictTTL || set.Map.Epoch() != before.Map.Epoch()+1 || before.Eviction != EvictNone {
 		t.Errorf("%s at epoch %d, before %s at %d", set.Eviction, set.Map.Epoch(), before.Eviction, before.Map.Epoch())
 	}
-	frozen, err := m.freeze(7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	frozen := m.State().Freeze(7)
 	var snapshot bytes.Buffer
-	if err := frozen.persist(&snapshot); err != nil {
+	if err := frozen.Persist(&snapshot); err != nil {
 		t.Fatal(err)
 	}
-	other := newMetaMachine(func() {})
-	if _, err := other.restore(&snapshot); err != nil || other.state.Load().Eviction != EvictTTL {
+	other := NewMetaMachine(func() {})
+	if _, err := other.Restore(&snapshot); err != nil || other.state.Load().Eviction != EvictTTL {
 		t.Errorf("restored: %v, %+v", err, other.state.Load())
 	}
-	data, err := encodeMetaEntry(&metaEntry{Kind: metaEviction, Eviction: EvictTTL + 1})
+	data, err := EncodeMeta(&MetaEntry{Kind: KindEviction, Eviction: EvictTTL + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.apply(9, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(9, data); !errors.Is(err, ErrUnknownEntry) {
 		t.Errorf("a policy of a newer build: %v", err)
 	}
 }
@@ -112,7 +106,7 @@ func TestReplaceAReplica(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
 	old, _ := before.MemberOn(2, "n2")
-	if err := metaApply(t, m, &metaEntry{Kind: metaReplace, Group: 2, Replica: old.Replica}); err != nil {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Group: 2, Replica: old.Replica}); err != nil {
 		t.Fatal(err)
 	}
 	s := m.state.Load()
@@ -125,11 +119,11 @@ func TestReplaceAReplica(t *testing.T) {
 		t.Error("the shard still prefers a node without a voter")
 	}
 	// The same order again comes from somebody who has not heard of the first.
-	if err := metaApply(t, m, &metaEntry{Kind: metaReplace, Group: 2, Replica: old.Replica}); !errors.Is(err, ErrStaleReplica) || m.state.Load() != s {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Group: 2, Replica: old.Replica}); !errors.Is(err, ErrStaleReplica) || m.state.Load() != s {
 		t.Errorf("again: %v", err)
 	}
 	for range 2 { // idempotent
-		if err := metaApply(t, m, &metaEntry{Kind: metaPromoted, Group: 2, Replica: 13}); err != nil {
+		if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Group: 2, Replica: 13}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -139,7 +133,7 @@ func TestReplaceAReplica(t *testing.T) {
 	if epoch := m.state.Load().Map.Epoch(); epoch != s.Map.Epoch()+1 {
 		t.Errorf("epoch %d after one change of %d", epoch, s.Map.Epoch())
 	}
-	for _, ent := range []metaEntry{{Kind: metaPromoted, Group: 2, Replica: old.Replica}, {Kind: metaPromoted, Group: 9, Replica: 1}, {Kind: metaReplace, Group: 9, Replica: 1}} {
+	for _, ent := range []MetaEntry{{Kind: KindPromoted, Group: 2, Replica: old.Replica}, {Kind: KindPromoted, Group: 9, Replica: 1}, {Kind: KindReplace, Group: 9, Replica: 1}} {
 		if err := metaApply(t, m, &ent); !errors.Is(err, ErrStaleReplica) || !errors.Is(err, ErrBadMeta) {
 			t.Errorf("%+v: %v", ent, err)
 		}
@@ -149,20 +143,20 @@ func TestReplaceAReplica(t *testing.T) {
 func TestReplaceAMetaReplica(t *testing.T) {
 	m := newTestMachine(t)
 	for i, old := range []shard.ReplicaID{1, 2} {
-		if err := metaApply(t, m, &metaEntry{Kind: metaReplace, Replica: old}); err != nil {
+		if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: old}); err != nil {
 			t.Fatal(err)
 		}
 		if got, _ := m.state.Load().MemberOn(shard.MetaGroup, shard.NodeID(fmt.Sprint("n", i+1))); got.Replica != shard.ReplicaID(13+i) || got.Voter {
 			t.Errorf("%+v", got)
 		}
 	}
-	if err := metaApply(t, m, &metaEntry{Kind: metaReplace, Replica: 3}); !errors.Is(err, ErrLastVoter) {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: 3}); !errors.Is(err, ErrLastVoter) {
 		t.Errorf("the last voter: %v", err)
 	}
-	if err := metaApply(t, m, &metaEntry{Kind: metaPromoted, Replica: 13}); err != nil {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Replica: 13}); err != nil {
 		t.Fatal(err)
 	}
-	if err := metaApply(t, m, &metaEntry{Kind: metaReplace, Replica: 3}); err != nil {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: 3}); err != nil {
 		t.Errorf("with another voter: %v", err)
 	}
 }
@@ -172,7 +166,7 @@ func TestReplaceAMetaReplica(t *testing.T) {
 func TestRejoin(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
-	rejoin := &metaEntry{Kind: metaRejoin, Node: "n3", Address: "n3:2", Incarnation: 7}
+	rejoin := &MetaEntry{Kind: KindRejoin, Node: "n3", Address: "n3:2", Incarnation: 7}
 	if err := metaApply(t, m, rejoin); err != nil {
 		t.Fatal(err)
 	}
@@ -208,12 +202,12 @@ func TestRejoin(t *testing.T) {
 		t.Errorf("again: %v", err)
 	}
 	// What its former life still says of itself counts no more.
-	if err := metaApply(t, m, &metaEntry{Kind: metaSetNode, Node: "n3", Address: "old:1", Incarnation: 9999}); err != nil || m.state.Load() != s {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindSetNode, Node: "n3", Address: "old:1", Incarnation: 9999}); err != nil || m.state.Load() != s {
 		t.Errorf("an old life's address: %v", err)
 	}
 	for g := range ids {
 		group := slices.IndexFunc(groups, func(id shard.ID) bool { held, _ := s.MemberOn(id, "n3"); return held.Replica == g })
-		if err := metaApply(t, m, &metaEntry{Kind: metaPromoted, Group: groups[group], Replica: g}); err != nil {
+		if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Group: groups[group], Replica: g}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -224,7 +218,7 @@ func TestRejoin(t *testing.T) {
 	if prefers["n1"] != 1 || prefers["n2"] != 1 || prefers["n3"] != 1 {
 		t.Errorf("preferences %v", prefers)
 	}
-	if err := metaApply(t, m, &metaEntry{Kind: metaRejoin, Node: "n9", Incarnation: 7}); !errors.Is(err, ErrBadMeta) {
+	if err := metaApply(t, m, &MetaEntry{Kind: KindRejoin, Node: "n9", Incarnation: 7}); !errors.Is(err, ErrBadMeta) {
 		t.Errorf("an unknown node: %v", err)
 	}
 }
@@ -299,16 +293,13 @@ func TestRecoveredStateIsOlder(t *testing.T) {
 // All of the state comes back from a snapshot.
 func TestMetaSnapshot(t *testing.T) {
 	m := newTestMachine(t)
-	frozen, err := m.freeze(7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	frozen := m.State().Freeze(7)
 	var b bytes.Buffer
-	if err := frozen.persist(&b); err != nil {
+	if err := frozen.Persist(&b); err != nil {
 		t.Fatal(err)
 	}
-	restored := newMetaMachine(func() {})
-	index, err := restored.restore(&b)
+	restored := NewMetaMachine(func() {})
+	index, err := restored.Restore(&b)
 	if err != nil || index != 7 {
 		t.Fatalf("index %d, %v", index, err)
 	}
@@ -320,121 +311,11 @@ func TestMetaSnapshot(t *testing.T) {
 
 func TestUnknownMetaKindStops(t *testing.T) {
 	m := newTestMachine(t)
-	data, err := encodeMetaEntry(&metaEntry{Kind: 200})
+	data, err := EncodeMeta(&MetaEntry{Kind: 200})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
 		t.Errorf("%v", err)
 	}
-}
-
-// metaCluster lets the meta group look after itself, as on a real node.
-type metaCluster struct {
-	*memberTest
-	on *testNode
-}
-
-func (c metaCluster) State() *ClusterState {
-	if m := c.on.answering.Load().Meta(); m != nil {
-		return m.State()
-	}
-	return nil
-}
-
-// The meta group replaces its own replicas, and gives the vote to whoever has caught up first, up to its bound.
-func TestMetaReplicaReplaced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const nodes = 7
-		c := &memberTest{testCluster: newTestCluster(t, nodes, nodes, 0, nil)}
-		seed := testState(t)
-		seed.Meta = nil
-		var described []shard.Node
-		for i, n := range c.nodes {
-			seed.Meta = append(seed.Meta, Member{Node: n.id, Replica: shard.ReplicaID(100 + i), Voter: i < MetaVotersMax})
-			described = append(described, shard.Node{ID: n.id, Address: string(n.id)})
-		}
-		var err error
-		if seed.Map, err = shard.Initial(described, 1, 3, 4); err != nil {
-			t.Fatal(err)
-		}
-		seed.NextReplica = 200
-		for i, n := range c.nodes {
-			n.host.SetCluster(metaCluster{c, n})
-			if err := n.host.Bootstrap(shard.MetaGroup, seed.Meta[i].Replica, seed.Meta); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := n.host.StartMeta(seed.Meta[i].Replica, seed); err != nil {
-				t.Fatal(err)
-			}
-		}
-		var lead *testNode
-		c.eventually("the meta group has a leader", func() bool {
-			for _, n := range c.nodes {
-				if m := n.host.Meta(); m != nil && m.IsLeader() && m.State() != nil {
-					lead = n
-					return true
-				}
-			}
-			return false
-		})
-		lost := c.nodes[0]
-		if lost == lead {
-			lost = c.nodes[1]
-		}
-		old, _ := lead.host.Meta().State().MemberOn(shard.MetaGroup, lost.id)
-		if err := lost.host.Drop(shard.MetaGroup); err != nil {
-			t.Fatal(err)
-		}
-		if err := lead.host.Spare(shard.MetaGroup, old.Replica); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := background()
-		defer cancel()
-		s, err := lead.host.Meta().Replace(ctx, shard.MetaGroup, old.Replica)
-		if err != nil {
-			t.Fatal(err)
-		}
-		fresh, _ := s.MemberOn(shard.MetaGroup, lost.id)
-		if err := lost.disks.Remove(shard.MetaGroup, old.Replica); err != nil {
-			t.Fatal(err)
-		}
-		settled := make(chan struct{})
-		if _, err := lost.host.StartMetaJoiner(fresh.Replica, func() error { close(settled); return nil }); err != nil {
-			t.Fatal(err)
-		}
-		<-settled
-		c.eventually("the fresh one has the state", func() bool {
-			m := lost.host.Meta().State()
-			return m != nil && m.Map.Epoch() >= s.Map.Epoch()
-		})
-		c.eventually("five vote", func() bool {
-			voters := 0
-			for _, m := range lead.host.Meta().State().Meta {
-				if m.Voter {
-					voters++
-				}
-			}
-			return voters == MetaVotersMax
-		})
-		time.Sleep(time.Minute)
-		voters := 0
-		for _, m := range lead.host.Meta().State().Meta {
-			got := c.node(m.Node).host.Standing(shard.MetaGroup, m.Replica)
-			if !got.Running || got.Voter != m.Voter {
-				t.Errorf("%+v stands as %+v", m, got)
-			}
-			if m.Voter {
-				voters++
-			}
-		}
-		if voters != MetaVotersMax {
-			t.Errorf("%d voters", voters)
-		}
-	})
-}
-
-// Promoted implements Cluster.
-func (c metaCluster) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID) error {
-	return c.on.host.Meta().Promoted(ctx, group, id)
 }

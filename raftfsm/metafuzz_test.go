@@ -23,22 +23,19 @@ func boundedAllocation(t *testing.T, given int, do func()) {
 var longClaims = []string{"\x81\xa1n\xdd\x00\x10\x00\x00", "\x81\xa1c\xdb\x01\x00\x00\x00"}
 
 // metaSnapshot is the state as a snapshot, and what that is after it was read and written once more.
-func metaSnapshot(t testing.TB, m *metaMachine) (once, twice []byte) {
+func metaSnapshot(t testing.TB, m *MetaMachine) (once, twice []byte) {
 	t.Helper()
-	write := func(m *metaMachine) []byte {
-		frozen, err := m.freeze(7)
-		if err != nil {
-			t.Fatal(err)
-		}
+	write := func(m *MetaMachine) []byte {
+		frozen := m.State().Freeze(7)
 		var out bytes.Buffer
-		if err := frozen.persist(&out); err != nil {
+		if err := frozen.Persist(&out); err != nil {
 			t.Fatal(err)
 		}
 		return out.Bytes()
 	}
 	once = write(m)
-	restored := newMetaMachine(func() {})
-	if index, err := restored.restore(bytes.NewReader(once)); err != nil || index != 7 {
+	restored := NewMetaMachine(func() {})
+	if index, err := restored.Restore(bytes.NewReader(once)); err != nil || index != 7 {
 		t.Fatalf("its snapshot was read up to %d: %v", index, err)
 	}
 	return once, write(restored)
@@ -46,10 +43,10 @@ func metaSnapshot(t testing.TB, m *metaMachine) (once, twice []byte) {
 
 // Whatever entry follows on whatever state, one that is refused changes nothing, and the state that comes of the others can be kept.
 func FuzzMetaEntries(f *testing.F) {
-	add := func(entries ...*metaEntry) {
+	add := func(entries ...*MetaEntry) {
 		var encoded [2][]byte
 		for i, ent := range entries {
-			data, err := encodeMetaEntry(ent)
+			data, err := EncodeMeta(ent)
 			if err != nil {
 				f.Fatal(err)
 			}
@@ -57,24 +54,24 @@ func FuzzMetaEntries(f *testing.F) {
 		}
 		f.Add(encoded[0], encoded[1])
 	}
-	first := &metaEntry{Kind: metaInit, State: testState(f)}
+	first := &MetaEntry{Kind: KindInit, State: testState(f)}
 	add(first, first)
-	add(first, &metaEntry{Kind: metaSetNode, Node: "n1", Address: "n1:2", Incarnation: 9})
-	add(first, &metaEntry{Kind: metaReplace, Group: 0, Replica: 2})
-	add(first, &metaEntry{Kind: metaReplace, Group: 1, Replica: 5})
-	add(first, &metaEntry{Kind: metaPromoted, Group: 1, Replica: 5})
-	add(first, &metaEntry{Kind: metaRejoin, Node: "n1", Address: "n1:2", Incarnation: 5})
-	add(first, &metaEntry{Kind: metaRaise, Level: FormatLevel})
-	add(first, &metaEntry{Kind: metaEviction, Eviction: EvictTTL})
+	add(first, &MetaEntry{Kind: KindSetNode, Node: "n1", Address: "n1:2", Incarnation: 9})
+	add(first, &MetaEntry{Kind: KindReplace, Group: 0, Replica: 2})
+	add(first, &MetaEntry{Kind: KindReplace, Group: 1, Replica: 5})
+	add(first, &MetaEntry{Kind: KindPromoted, Group: 1, Replica: 5})
+	add(first, &MetaEntry{Kind: KindRejoin, Node: "n1", Address: "n1:2", Incarnation: 5})
+	add(first, &MetaEntry{Kind: KindRaise, Level: FormatLevel})
+	add(first, &MetaEntry{Kind: KindEviction, Eviction: EvictTTL})
 	for _, state := range longClaims {
 		f.Add([]byte("\x83\xa1f\x01\xa1k\x01\xa1s"+state), []byte{})
 	}
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		m := newMetaMachine(func() {})
+		m := NewMetaMachine(func() {})
 		for _, data := range [][]byte{first, second} {
 			was := m.state.Load()
 			boundedAllocation(t, len(data), func() {
-				response, err := m.apply(1, data)
+				response, err := m.Apply(1, data)
 				if err != nil && !errors.Is(err, ErrUnknownEntry) {
 					t.Errorf("untyped error: %v", err)
 				}
@@ -93,7 +90,7 @@ func FuzzMetaEntries(f *testing.F) {
 }
 
 func FuzzMetaSnapshot(f *testing.F) {
-	m := newMetaMachine(func() {})
+	m := NewMetaMachine(func() {})
 	m.set(testState(f))
 	seed, _ := metaSnapshot(f, m)
 	f.Add(seed)
@@ -101,9 +98,9 @@ func FuzzMetaSnapshot(f *testing.F) {
 		f.Add([]byte(state))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		m := newMetaMachine(func() {})
+		m := NewMetaMachine(func() {})
 		var err error
-		boundedAllocation(t, len(data), func() { _, err = m.restore(bytes.NewReader(data)) })
+		boundedAllocation(t, len(data), func() { _, err = m.Restore(bytes.NewReader(data)) })
 		switch {
 		case err != nil && !errors.Is(err, ErrBadSnapshot):
 			t.Errorf("untyped error: %v", err)

@@ -1,16 +1,23 @@
 package raftfsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/ostraka-db/ostraka/shard"
 )
+
+// Member is one replica of a group's configuration.
+type Member struct {
+	Node    shard.NodeID
+	Replica shard.ReplicaID
+	Voter   bool
+}
 
 // ClusterState is what the meta group replicates. It is immutable: a change makes another one.
 type ClusterState struct {
@@ -53,28 +60,28 @@ const metaFormat = 1
 type metaKind uint8
 
 const (
-	metaInit     metaKind = 1
-	metaSetNode  metaKind = 2
-	metaReplace  metaKind = 3
-	metaPromoted metaKind = 4
-	metaRejoin   metaKind = 5
-	metaRaise    metaKind = 6
-	metaEviction metaKind = 7
+	KindInit     metaKind = 1
+	KindSetNode  metaKind = 2
+	KindReplace  metaKind = 3
+	KindPromoted metaKind = 4
+	KindRejoin   metaKind = 5
+	KindRaise    metaKind = 6
+	KindEviction metaKind = 7
 )
 
 // changes are the kinds of entries that make the next state of the one before. A build that doesn't know a kind stops at it. All
 // but the last two were there before the first release, and need no higher format level than 1; metaRaise is written once every node
 // supports level 3 at least, which came with it, and metaEviction once that is the cluster's.
-var changes = map[metaKind]func(*ClusterState, *metaEntry) (*ClusterState, error){
-	metaSetNode:  (*ClusterState).withNode,
-	metaReplace:  (*ClusterState).withReplaced,
-	metaPromoted: (*ClusterState).withPromoted,
-	metaRejoin:   (*ClusterState).withRejoined,
-	metaRaise:    (*ClusterState).withLevel,
-	metaEviction: (*ClusterState).withEviction,
+var changes = map[metaKind]func(*ClusterState, *MetaEntry) (*ClusterState, error){
+	KindSetNode:  (*ClusterState).withNode,
+	KindReplace:  (*ClusterState).withReplaced,
+	KindPromoted: (*ClusterState).withPromoted,
+	KindRejoin:   (*ClusterState).withRejoined,
+	KindRaise:    (*ClusterState).withLevel,
+	KindEviction: (*ClusterState).withEviction,
 }
 
-type metaEntry struct {
+type MetaEntry struct {
 	Format  uint8        `msgpack:"f"`
 	Kind    metaKind     `msgpack:"k"`
 	Node    shard.NodeID `msgpack:"n,omitempty"`
@@ -128,7 +135,7 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	return &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta, NextReplica: r.NextReplica, Eviction: r.Eviction}, nil
 }
 
-func encodeMetaEntry(ent *metaEntry) ([]byte, error) {
+func EncodeMeta(ent *MetaEntry) ([]byte, error) {
 	out := *ent
 	out.Format = metaFormat
 	if ent.State != nil {
@@ -137,9 +144,9 @@ func encodeMetaEntry(ent *metaEntry) ([]byte, error) {
 	return msgpack.Marshal(&out)
 }
 
-func decodeMetaEntry(data []byte) (*metaEntry, error) {
-	var ent metaEntry
-	if err := unmarshal(data, &ent); err != nil {
+func decodeMetaEntry(data []byte) (*MetaEntry, error) {
+	var ent MetaEntry
+	if err := Unmarshal(data, &ent); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
 	}
 	if ent.Format != metaFormat {
@@ -161,45 +168,57 @@ func decodeMetaEntry(data []byte) (*metaEntry, error) {
 	return &ent, nil
 }
 
-// metaMachine is the replicated state of the meta group.
-type metaMachine struct {
+// MetaMachine is the replicated state of the meta group.
+type MetaMachine struct {
 	state   atomic.Pointer[ClusterState]
 	changed func()
 }
 
-func newMetaMachine(changed func()) *metaMachine { return &metaMachine{changed: changed} }
+func NewMetaMachine(changed func()) *MetaMachine { return &MetaMachine{changed: changed} }
 
-// apply implements machine. A refused change is the response, an error of type ErrBadMeta.
-func (m *metaMachine) apply(_ uint64, data []byte) (any, error) {
+// Apply implements machine. A refused change is the response, an error of type ErrBadMeta.
+func (m *MetaMachine) Apply(_ uint64, data []byte) (any, error) {
 	ent, err := decodeMetaEntry(data)
 	if err != nil {
 		return nil, err
 	}
 	current := m.state.Load()
-	change := changes[ent.Kind]
+	next, err := current.With(ent)
 	switch {
-	case ent.Kind == metaInit && ent.State != nil:
-		if current == nil { // two leaders may both log the same first state
-			m.set(ent.State)
-		}
-	case change == nil:
-		return nil, fmt.Errorf("%w: meta kind %d", ErrUnknownEntry, ent.Kind)
-	case current == nil:
-		return fmt.Errorf("%w: there is no state yet", ErrBadMeta), nil
-	default:
-		next, err := change(current, ent)
-		if err != nil {
-			return fmt.Errorf("%w: %w", ErrBadMeta, err), nil
-		}
-		if next != current {
-			m.set(next)
-		}
+	case errors.Is(err, ErrBadMeta):
+		return err, nil
+	case err != nil:
+		return nil, err
+	case next != current:
+		m.set(next)
 	}
 	return nil, nil
 }
 
+// State returns the state as applied so far; nil before the first entry. It may be called from any goroutine.
+func (m *MetaMachine) State() *ClusterState { return m.state.Load() }
+
+// With returns the state after an entry, which is s itself if the entry changes nothing. s may be nil. Errors:
+// ErrBadMeta, ErrUnknownEntry.
+func (s *ClusterState) With(ent *MetaEntry) (*ClusterState, error) {
+	change := changes[ent.Kind]
+	switch {
+	case ent.Kind == KindInit && ent.State != nil:
+		return cmp.Or(s, ent.State), nil // two leaders may both log the same first state
+	case change == nil:
+		return nil, fmt.Errorf("%w: meta kind %d", ErrUnknownEntry, ent.Kind)
+	case s == nil:
+		return nil, fmt.Errorf("%w: there is no state yet", ErrBadMeta)
+	}
+	next, err := change(s, ent)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBadMeta, err)
+	}
+	return next, nil
+}
+
 // withNode returns the state with a node's newer address, or the same state where it knows that or a newer one.
-func (s *ClusterState) withNode(ent *metaEntry) (*ClusterState, error) {
+func (s *ClusterState) withNode(ent *MetaEntry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	if !ok {
 		return nil, fmt.Errorf("node %q is not of this cluster", ent.Node)
@@ -217,33 +236,30 @@ func (s *ClusterState) withNode(ent *metaEntry) (*ClusterState, error) {
 	return &changed, nil
 }
 
-func (m *metaMachine) set(s *ClusterState) {
+func (m *MetaMachine) set(s *ClusterState) {
 	m.state.Store(s)
 	m.changed()
 }
 
-// frozenMeta implements frozen.
-type frozenMeta struct{ record *stateRecord }
+// MetaSnapshot implements frozen.
+type MetaSnapshot struct{ record *stateRecord }
 
-func (m *metaMachine) freeze(index uint64) (frozen, error) {
-	s := m.state.Load()
-	if s == nil {
-		return nil, errors.New("the cluster has no state yet")
-	}
-	return frozenMeta{record: recordOf(s, index)}, nil
+// Freeze returns the state as the snapshot at an index.
+func (s *ClusterState) Freeze(index uint64) MetaSnapshot {
+	return MetaSnapshot{record: recordOf(s, index)}
 }
 
-func (f frozenMeta) persist(w io.Writer) error { return msgpack.NewEncoder(w).Encode(f.record) }
-func (f frozenMeta) sharedBytes() int64        { return 0 }
+func (f MetaSnapshot) Persist(w io.Writer) error { return msgpack.NewEncoder(w).Encode(f.record) }
+func (f MetaSnapshot) SharedBytes() int64        { return 0 }
 
-func (f frozenMeta) release() {}
+func (f MetaSnapshot) Release() {}
 
 // metaSnapshotBytesMax bounds what a meta snapshot may make a node allocate: 256 shards and thousands of nodes
 // take far less.
 const metaSnapshotBytesMax = 64 << 20
 
-// restore implements machine.
-func (m *metaMachine) restore(source io.Reader) (uint64, error) {
+// Restore implements machine.
+func (m *MetaMachine) Restore(source io.Reader) (uint64, error) {
 	data, err := io.ReadAll(io.LimitReader(source, metaSnapshotBytesMax+1))
 	if err != nil {
 		return 0, err
@@ -252,7 +268,7 @@ func (m *metaMachine) restore(source io.Reader) (uint64, error) {
 		return 0, fmt.Errorf("%w: more than %d bytes", ErrBadSnapshot, metaSnapshotBytesMax)
 	}
 	var record stateRecord
-	if err := unmarshal(data, &record); err != nil {
+	if err := Unmarshal(data, &record); err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
 	}
 	state, err := record.state()
@@ -261,25 +277,4 @@ func (m *metaMachine) restore(source io.Reader) (uint64, error) {
 	}
 	m.set(state)
 	return record.Index, nil
-}
-
-// broadcast wakes all who wait for the next change.
-type broadcast struct {
-	mu sync.Mutex
-	ch chan struct{}
-}
-
-func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
-
-func (b *broadcast) wait() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.ch
-}
-
-func (b *broadcast) notify() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	close(b.ch)
-	b.ch = make(chan struct{})
 }

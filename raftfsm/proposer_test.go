@@ -18,7 +18,7 @@ import (
 
 // scriptedFuture is raft's answer to one entry, given by the test.
 type scriptedFuture struct {
-	entry    *entry
+	entry    *Entry
 	done     chan struct{}
 	err      error
 	response any
@@ -30,7 +30,7 @@ func (f *scriptedFuture) Index() uint64 { return 0 }
 
 // commit answers as a machine would that gives every op the version of its place in the entry.
 func (f *scriptedFuture) commit() {
-	if f.entry.Kind != entryOps {
+	if f.entry.Kind != KindOps {
 		close(f.done)
 		return
 	}
@@ -38,7 +38,7 @@ func (f *scriptedFuture) commit() {
 	for i := range results {
 		results[i] = store.Result{Status: store.StatusOK, Version: store.Version(i + 1)}
 	}
-	f.response = opResults{results: results}
+	f.response = Results{All: results}
 	close(f.done)
 }
 
@@ -51,7 +51,7 @@ func scriptedProposer(t *testing.T, cfg ProposerConfig) (*proposer, <-chan *scri
 	}
 	futures := make(chan *scriptedFuture, 1000)
 	apply := func(data []byte, _ time.Duration) raft.ApplyFuture {
-		ent, err := decodeEntry(data)
+		ent, err := Decode(data)
 		if err != nil {
 			t.Error(err)
 		}
@@ -120,7 +120,7 @@ func TestProposerPacksWhatWaits(t *testing.T) {
 
 func TestProposerCapsEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, futures := scriptedProposer(t, ProposerConfig{InFlightMax: 1, EntryOpsMax: 8, EntryBytesMax: 3 * (opOverhead + 2)})
+		p, futures := scriptedProposer(t, ProposerConfig{InFlightMax: 1, EntryOpsMax: 8, EntryBytesMax: 3 * (OpOverhead + 2)})
 		var all []<-chan written
 		for i := range 40 {
 			all = append(all, writeAsync(context.Background(), p, setOp(string(rune('a'+i%26)))))
@@ -162,21 +162,21 @@ func TestProposerKeepsLoneEntriesApart(t *testing.T) {
 		}
 		order := []func(){
 			func() { p.write(context.Background(), setOp("a")) },
-			func() { p.entry(context.Background(), &entry{Kind: entryTick}) },
+			func() { p.entry(context.Background(), &Entry{Kind: KindTick}) },
 			func() { p.write(context.Background(), setOp("b")) },
 		}
 		for _, f := range order {
 			done.Go(f)
 			synctest.Wait()
 		}
-		var kinds []entryKind
+		var kinds []Kind
 		for range 6 {
 			f := <-futures
 			kinds = append(kinds, f.entry.Kind)
 			f.commit()
 		}
 		done.Wait()
-		want := []entryKind{entryOps, entryOps, entryOps, entryOps, entryTick, entryOps}
+		want := []Kind{KindOps, KindOps, KindOps, KindOps, KindTick, KindOps}
 		if fmt.Sprint(kinds) != fmt.Sprint(want) {
 			t.Errorf("entries of kinds %v, want %v", kinds, want)
 		}
@@ -427,7 +427,7 @@ func TestSubmittedWritesExpire(t *testing.T) {
 func TestSubmitStopsAtAFullQueue(t *testing.T) {
 	for name, cfg := range map[string]ProposerConfig{
 		"count": {InFlightMax: 1, EntryOpsMax: 1, QueueOpsMax: 4},
-		"bytes": {InFlightMax: 1, EntryOpsMax: 1, QueueBytesMax: 4*(opOverhead+2) + 1},
+		"bytes": {InFlightMax: 1, EntryOpsMax: 1, QueueBytesMax: 4*(OpOverhead+2) + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

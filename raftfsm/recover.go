@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -93,7 +92,7 @@ func ReadState(node *storage.Node, id shard.ReplicaID) (*ClusterState, error) {
 	if err != nil {
 		return nil, err
 	}
-	state := machine.state.Load()
+	state := machine.State()
 	if state == nil {
 		return nil, fmt.Errorf("%w: the meta group had no state yet", ErrBadMeta)
 	}
@@ -112,7 +111,7 @@ func replay(stores *storage.Replica, m machine) error {
 		if err != nil {
 			return err
 		}
-		_, err = m.restore(source)
+		_, err = m.Restore(source)
 		if err := errors.Join(err, source.Close()); err != nil {
 			return err
 		}
@@ -128,7 +127,7 @@ func replay(stores *storage.Replica, m machine) error {
 			return err
 		}
 		if e.Type == raft.LogCommand {
-			if _, err := m.apply(index, e.Data); err != nil {
+			if _, err := m.Apply(index, e.Data); err != nil {
 				return err
 			}
 		}
@@ -138,7 +137,7 @@ func replay(stores *storage.Replica, m machine) error {
 
 // RecoverShard makes a replica, which holds what is left of its shard, the shard's only voter. It may be repeated.
 func RecoverShard(node *storage.Node, group shard.ID, self Member, logger *slog.Logger) error {
-	return recoverGroup(node, group, self, newShardMachine(group, NewSystemClock()), logger)
+	return recoverGroup(node, group, self, newShardMachine(group, self.Replica, NewSystemClock(), newAuditor(VerifyConfig{})), logger)
 }
 
 // RecoverMeta is RecoverShard for the meta group, whose state becomes another one. That one must come of what ReadState
@@ -154,7 +153,7 @@ type recoveredMeta struct {
 }
 
 func (m *recoveredMeta) freeze(index uint64) (frozen, error) {
-	return frozenMeta{record: recordOf(m.state, index)}, nil
+	return m.state.Freeze(index), nil
 }
 
 // RecoverEmpty makes a fresh replica the only voter of a shard of which nothing is left. It may be repeated.
@@ -200,66 +199,4 @@ func withStores(node *storage.Node, group shard.ID, id shard.ReplicaID, use func
 		return fmt.Errorf("replica %d of shard %d: %w", id, group, err)
 	}
 	return nil
-}
-
-// Survivor is who goes on with a group after a recovery.
-type Survivor struct {
-	Node shard.NodeID
-	// Replica holds what is left of the group; 0: nothing is left, and a fresh one begins empty.
-	Replica shard.ReplicaID
-}
-
-// Recovered is the state of a cluster that is rebuilt from survivors, under another cluster id: each group has one voter, the
-// survivor under the id that it has, and fresh ids, without a vote, in the place of all its other replicas. Nodes that are not
-// among the survivors begin another life. Every group must have a survivor.
-//
-// This state may be older than the replicas: survivors may have ids that it has not heard of. newest is the highest that is
-// known to have been given out, so that none is given out again.
-func (s *ClusterState) Recovered(clusterID string, survivors map[shard.ID]Survivor, nodes []shard.NodeID, newest shard.ReplicaID) (*ClusterState, error) {
-	c := s.change()
-	c.nextReplica = max(c.nextReplica, newest+1)
-	for i, m := range c.meta {
-		c.meta[i] = c.recovered(m, survivors[shard.MetaGroup])
-	}
-	for i := range c.shards {
-		described := &c.shards[i]
-		who, ok := survivors[described.ID]
-		if !ok {
-			return nil, fmt.Errorf("%w: nobody goes on with shard %d", ErrBadMeta, described.ID)
-		}
-		c.changed[described.ID] = true
-		described.Preferred = who.Node
-		// If nothing is left of the shard, and none of its nodes, the survivor's node takes a replica over.
-		if !slices.ContainsFunc(described.Replicas, func(r shard.Replica) bool { return r.Node == who.Node }) {
-			described.Replicas[0].Node = who.Node
-		}
-		for j, r := range described.Replicas {
-			m := c.recovered(memberOf(r), who)
-			described.Replicas[j].ID, described.Replicas[j].Voter = m.Replica, m.Voter
-		}
-	}
-	next, err := c.done()
-	if err != nil {
-		return nil, err
-	}
-	next.ClusterID = clusterID
-	for _, n := range next.Map.Nodes() {
-		if slices.Contains(nodes, n.ID) {
-			continue
-		}
-		n.Incarnation = shard.NextLife(n.Incarnation)
-		if next.Map, err = next.Map.WithNode(n); err != nil {
-			return nil, err
-		}
-	}
-	return next, nil
-}
-
-// recovered is what becomes of a group's member: the only voter on the survivor's node, a fresh one without a vote elsewhere.
-func (c *stateChange) recovered(m Member, who Survivor) Member {
-	m.Voter = m.Node == who.Node
-	if m.Replica = who.Replica; !m.Voter || who.Replica == 0 {
-		m.Replica = c.fresh()
-	}
-	return m
 }

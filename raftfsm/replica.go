@@ -340,7 +340,7 @@ func (r *replica) restart(reason string) error {
 func (l *life) end() error {
 	l.cancel()
 	if m, ok := l.fsm.machine.(*shardMachine); ok {
-		m.store.Load().BreakRanges()
+		m.Store().BreakRanges()
 	}
 	// A leader whose followers have no room for its entries answers none, and leads on. Cut off from them it steps down, and answers all.
 	cut := time.AfterFunc(answerElections*l.replica.host.cfg.Timing.Election, func() { _ = l.facade.Close() })

@@ -4,5 +4,5 @@ package raftfsm
 
 import "github.com/ostraka-db/ostraka/store"
 
-// rot does nothing: see knownbad.MemoryBit.
-func (*shardMachine) rot(*store.Store, []byte) {}
+// flipBit does nothing: see knownbad.MemoryBit.
+func (*Machine) flipBit(*store.Store, []byte) {}

@@ -10,8 +10,8 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// rot flips a bit in memory after the write that asks for it: see knownbad.MemoryBit.
-func (m *shardMachine) rot(s *store.Store, key []byte) {
+// flipBit flips a bit in memory after the write that asks for it: see knownbad.MemoryBit.
+func (m *Machine) flipBit(s *store.Store, key []byte) {
 	if knownbad.MemoryBit && string(key) == fmt.Sprintf("{%s}rot/%d", rotTag(key), m.replica) {
 		s.FlipBit(uint16(shard.SlotOf(key)), key)
 	}

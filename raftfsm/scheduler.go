@@ -140,7 +140,7 @@ func (s *scheduler) noteWrites() {
 	var versions store.Version
 	for _, g := range s.host.Groups() {
 		if _, m, err := g.life(); err == nil {
-			versions += m.store.Load().Version()
+			versions += m.Store().Version()
 		}
 	}
 	if versions != s.written.versions {
@@ -159,7 +159,7 @@ func (s *scheduler) snapshotDue(r *replica, l *life, now taken) bool {
 	var state store.Stats
 	m, ofShard := l.fsm.machine.(*shardMachine)
 	if ofShard {
-		state = m.store.Load().Stats()
+		state = m.Store().Stats()
 	}
 	grown := now.appended - last.appended
 	return grown >= want.logBytes(state.Bytes) || entries >= want.LogEntries ||

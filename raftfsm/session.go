@@ -74,7 +74,7 @@ const (
 type refusal uint8
 
 const (
-	refusedNot refusal = iota
+	notRefused refusal = iota
 	// refusedUnknown: the session may have been forgotten, or is born in the shard's future: the shard is not what it was.
 	refusedUnknown
 	// refusedForgotten: whether the write was done before is not known any more, or nobody waits for it.
@@ -315,7 +315,7 @@ func (t *sessionTable) use(name sessionName, lowest uint64, now store.Time) (*se
 			t.drop(s, n)
 		}
 	}
-	return s, refusedNot
+	return s, notRefused
 }
 
 // open gives a session a place, as the one used last.
@@ -374,11 +374,11 @@ func (t *sessionTable) lookUp(s *session, request uint64) (done *record, at int,
 		if r.flags&recordCutShort != 0 {
 			return nil, 0, refusedForgotten
 		}
-		return r, at, refusedNot
+		return r, at, notRefused
 	case request <= s.forgotten:
 		return nil, 0, refusedForgotten
 	}
-	return nil, at, refusedNot
+	return nil, at, notRefused
 }
 
 // keep adds the result of a write at the place that lookUp named, and makes room: first of the session's own records, then

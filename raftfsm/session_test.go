@@ -52,7 +52,7 @@ func (m *sessionModel) bytes() (bytes int) {
 
 // apply applies an entry of increments by 1, and returns each one's number or why it was refused. Whatever a session's ops in
 // the entry say, the highest of their lowest numbers counts for all.
-func (m *sessionModel) apply(ent *entry) (numbers []int64, refused []refusal) {
+func (m *sessionModel) apply(ent *Entry) (numbers []int64, refused []refusal) {
 	lowest := make(map[sessionName]uint64)
 	for _, op := range ent.Ops {
 		name := sessionName{op.Session.ClientID, op.Session.Born}
@@ -71,11 +71,11 @@ func (m *sessionModel) apply(ent *entry) (numbers []int64, refused []refusal) {
 	return numbers, refused
 }
 
-func (m *sessionModel) one(now store.Time, op sessionOp, lowest map[sessionName]uint64, used map[sessionName]bool) (int64, refusal) {
+func (m *sessionModel) one(now store.Time, op SessionOp, lowest map[sessionName]uint64, used map[sessionName]bool) (int64, refusal) {
 	key := string(op.Op.Key)
-	if op.Session.none() {
+	if op.Session.None() {
 		m.keys[key]++
-		return m.keys[key], refusedNot
+		return m.keys[key], notRefused
 	}
 	name := sessionName{op.Session.ClientID, op.Session.Born}
 	s := m.sessions[name]
@@ -105,7 +105,7 @@ func (m *sessionModel) one(now store.Time, op sessionOp, lowest map[sessionName]
 	}
 	request := op.Session.Request
 	if number, done := s.results[request]; done {
-		return number, refusedNot
+		return number, notRefused
 	}
 	if request < s.lowest || request <= s.forgotten {
 		return 0, refusedForgotten
@@ -132,34 +132,34 @@ func (m *sessionModel) one(now store.Time, op sessionOp, lowest map[sessionName]
 			forget()
 		}
 	}
-	return number, refusedNot
+	return number, notRefused
 }
 
 // A table answers as the model does, whatever clients send, in whatever order and however often; so does a second one, which is
 // taken from a snapshot of the first from time to time, and the first goes on while that is written.
 func TestSessionsAgainstAModel(t *testing.T) {
-	oneGoroutine(t)
+	skipIfShort(t)
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		bounds := sessionBounds{sessions: 2 + random.IntN(6), idle: store.Time(20 + random.IntN(100)), records: 1 + random.IntN(8),
 			bytes: recordBytes * (2 + random.IntN(20)), previous: 10}
 		model := &sessionModel{bounds: bounds, sessions: make(map[sessionName]*modelSession), keys: make(map[string]int64)}
-		machines := [2]*shardMachine{newShardMachine(1, &manualClock{wall: 5}), newShardMachine(1, &manualClock{wall: 99})}
+		machines := [2]*Machine{New(1, 0), New(1, 0)}
 		index := uint64(0)
-		encoder := new(entryEncoder)
-		apply := func(ent *entry) (all [2]opResults) {
+		encoder := new(Encoder)
+		apply := func(ent *Entry) (all [2]Results) {
 			t.Helper()
-			data, err := encoder.encode(ent)
+			data, err := encoder.Encode(ent)
 			if err != nil {
 				t.Fatal(err)
 			}
 			index++
 			for i, m := range machines {
-				got, err := m.apply(index, data)
+				got, err := m.Apply(index, data)
 				if err != nil {
 					t.Fatal(err)
 				}
-				all[i], _ = got.(opResults)
+				all[i], _ = got.(Results)
 			}
 			return all
 		}
@@ -167,14 +167,14 @@ func TestSessionsAgainstAModel(t *testing.T) {
 			m.sessions = newSessionTable(bounds)
 		}
 		now := store.Time(100)
-		apply(&entry{Kind: entryOwn, Time: now, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
-		var frozen frozen
-		frozenAt, since := uint64(0), []*entry(nil)
+		apply(&Entry{Kind: KindOwn, Time: now, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
+		var frozen *Snapshot
+		frozenAt, since := uint64(0), []*Entry(nil)
 		for step := range 600 {
 			now += store.Time(random.IntN(4))
-			ent := &entry{Kind: entryOps, Time: now}
+			ent := &Entry{Kind: KindOps, Time: now}
 			for range 1 + random.IntN(5) {
-				op := sessionOp{Op: store.Op{Kind: store.OpIncrement, Key: fmt.Append(nil, random.IntN(3)), Delta: 1}}
+				op := SessionOp{Op: store.Op{Kind: store.OpIncrement, Key: fmt.Append(nil, random.IntN(3)), Delta: 1}}
 				if random.IntN(10) > 0 {
 					request := uint64(1 + step/20 + random.IntN(12))
 					op.Session = Session{ClientID: [16]byte{1, byte(random.IntN(4))}, Born: max(1, now+2-store.Time(random.IntN(60))), Request: request,
@@ -192,15 +192,15 @@ func TestSessionsAgainstAModel(t *testing.T) {
 			numbers, refused := model.apply(ent)
 			for which, got := range apply(ent) {
 				for i := range ent.Ops {
-					why := refusedNot
+					why := notRefused
 					if got.refused != nil {
 						why = got.refused[i]
 					}
 					if why != refused[i] {
 						t.Fatalf("seed %d, step %d, machine %d: %+v: %v, want %v", seed, step, which, ent.Ops[i].Session, why.err(now, 1), refused[i].err(now, 1))
 					}
-					if refused[i] == refusedNot && got.results[i].Number != numbers[i] {
-						t.Fatalf("seed %d, step %d, machine %d: %+v: %d, want %d", seed, step, which, ent.Ops[i].Session, got.results[i].Number, numbers[i])
+					if refused[i] == notRefused && got.All[i].Number != numbers[i] {
+						t.Fatalf("seed %d, step %d, machine %d: %+v: %d, want %d", seed, step, which, ent.Ops[i].Session, got.All[i].Number, numbers[i])
 					}
 				}
 			}
@@ -212,27 +212,24 @@ func TestSessionsAgainstAModel(t *testing.T) {
 			}
 			switch {
 			case frozen == nil && random.IntN(30) == 0:
-				var err error
-				if frozen, err = machines[0].freeze(index); err != nil {
-					t.Fatal(err)
-				}
+				frozen = machines[0].Freeze(index)
 				frozenAt, since = index, nil
 			case frozen != nil && random.IntN(10) == 0: // the first has gone on since
 				var out bytes.Buffer
-				if err := frozen.persist(&out); err != nil {
+				if err := frozen.Persist(&out); err != nil {
 					t.Fatal(err)
 				}
-				frozen.release()
+				frozen.Release()
 				frozen = nil
-				if got, err := machines[1].restore(&out); err != nil || got != frozenAt {
+				if got, err := machines[1].Restore(&out); err != nil || got != frozenAt {
 					t.Fatalf("restored at %d: %v, want %d", got, err, frozenAt)
 				}
 				for _, ent := range since {
-					data, err := encoder.encode(ent)
+					data, err := encoder.Encode(ent)
 					if err != nil {
 						t.Fatal(err)
 					}
-					if _, err := machines[1].apply(0, data); err != nil {
+					if _, err := machines[1].Apply(0, data); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -251,15 +248,12 @@ func TestSessionsAgainstAModel(t *testing.T) {
 }
 
 // tableOf is all that a snapshot says of a machine.
-func tableOf(t *testing.T, m *shardMachine) []byte {
+func tableOf(t *testing.T, m *Machine) []byte {
 	t.Helper()
-	f, err := m.freeze(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.release()
+	f := m.Freeze(1)
+	defer f.Release()
 	var out bytes.Buffer
-	if err := f.persist(&out); err != nil {
+	if err := f.Persist(&out); err != nil {
 		t.Fatal(err)
 	}
 	return out.Bytes()
@@ -322,30 +316,30 @@ func checkTable(t *testing.T, table *sessionTable) {
 // filler applies writes of sessions at the bounds that are in use.
 type filler struct {
 	t       *testing.T
-	m       *shardMachine
-	encoder entryEncoder
+	m       *Machine
+	encoder Encoder
 	now     store.Time
 }
 
 func newFiller(t *testing.T) *filler {
-	f := &filler{t: t, m: newShardMachine(1, &manualClock{wall: 5}), now: 1000}
-	f.apply(&entry{Kind: entryOwn, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
+	f := &filler{t: t, m: New(1, 0), now: 1000}
+	f.apply(&Entry{Kind: KindOwn, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
 	return f
 }
 
-func (f *filler) apply(ent *entry) opResults {
+func (f *filler) apply(ent *Entry) Results {
 	f.t.Helper()
 	f.now++
 	ent.Time = f.now
-	data, err := f.encoder.encode(ent)
+	data, err := f.encoder.Encode(ent)
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	got, err := f.m.apply(1, data)
+	got, err := f.m.Apply(1, data)
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	r, _ := got.(opResults)
+	r, _ := got.(Results)
 	return r
 }
 
@@ -353,17 +347,17 @@ func sessionOfNumber(client int, request uint64) Session {
 	return Session{ClientID: [16]byte{1, byte(client), byte(client >> 8), byte(client >> 16)}, Born: 1000, Request: request, Attempt: 1}
 }
 
-func (f *filler) increment(client int, requests ...uint64) opResults {
+func (f *filler) increment(client int, requests ...uint64) Results {
 	f.t.Helper()
-	ent := &entry{Kind: entryOps}
+	ent := &Entry{Kind: KindOps}
 	for _, request := range requests {
-		ent.Ops = append(ent.Ops, sessionOp{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: 1}, Session: sessionOfNumber(client, request)})
+		ent.Ops = append(ent.Ops, SessionOp{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: 1}, Session: sessionOfNumber(client, request)})
 	}
 	return f.apply(ent)
 }
 
 func TestSessionKeepsAsManyResultsAsItMay(t *testing.T) {
-	oneGoroutine(t)
+	skipIfShort(t)
 	f := newFiller(t)
 	var requests []uint64
 	for i := range formatBounds.records + 10 {
@@ -372,47 +366,47 @@ func TestSessionKeepsAsManyResultsAsItMay(t *testing.T) {
 	f.increment(1, requests...)
 	checkTable(t, f.m.sessions)
 	r := f.increment(1, 10, 11, uint64(len(requests)))
-	if err := r.err(0, 1); !errors.Is(err, ErrResultForgotten) {
+	if err := r.Err(0, 1); !errors.Is(err, ErrResultForgotten) {
 		t.Errorf("the tenth: %v", err)
 	}
 	for i, want := range []int64{11, int64(len(requests))} {
-		if err := r.err(i+1, 1); err != nil || r.results[i+1].Number != want {
-			t.Errorf("%d: %d, %v", want, r.results[i+1].Number, err)
+		if err := r.Err(i+1, 1); err != nil || r.All[i+1].Number != want {
+			t.Errorf("%d: %d, %v", want, r.All[i+1].Number, err)
 		}
 	}
 	// In descending order the newest is the one without room.
 	slices.Reverse(requests)
 	f.increment(2, requests...)
 	checkTable(t, f.m.sessions)
-	if r := f.increment(2, 10, 11); !errors.Is(r.err(0, 1), ErrResultForgotten) || r.err(1, 1) != nil {
-		t.Errorf("the tenth: %v, the eleventh: %v", r.err(0, 1), r.err(1, 1))
+	if r := f.increment(2, 10, 11); !errors.Is(r.Err(0, 1), ErrResultForgotten) || r.Err(1, 1) != nil {
+		t.Errorf("the tenth: %v, the eleventh: %v", r.Err(0, 1), r.Err(1, 1))
 	}
 }
 
 func TestAsManySessionsAsMayBe(t *testing.T) {
-	oneGoroutine(t)
+	skipIfShort(t)
 	f := newFiller(t)
 	for first := 0; first < formatBounds.sessions; first += 1 << 10 {
-		ent := &entry{Kind: entryOps}
+		ent := &Entry{Kind: KindOps}
 		for i := range 1 << 10 {
-			ent.Ops = append(ent.Ops, sessionOp{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: 1}, Session: sessionOfNumber(first+i, 1)})
+			ent.Ops = append(ent.Ops, SessionOp{Op: store.Op{Kind: store.OpIncrement, Key: []byte("n"), Delta: 1}, Session: sessionOfNumber(first+i, 1)})
 		}
 		f.apply(ent)
 	}
 	f.increment(0, 2) // it is not the oldest any more
 	checkTable(t, f.m.sessions)
-	if r := f.increment(1<<20, 1); r.err(0, 1) != nil || len(f.m.sessions.places) != formatBounds.sessions {
-		t.Fatalf("one more: %v, %d sessions", r.err(0, 1), len(f.m.sessions.places))
+	if r := f.increment(1<<20, 1); r.Err(0, 1) != nil || len(f.m.sessions.places) != formatBounds.sessions {
+		t.Fatalf("one more: %v, %d sessions", r.Err(0, 1), len(f.m.sessions.places))
 	}
-	if r := f.increment(1, 1); !errors.Is(r.err(0, 1), ErrSessionUnknown) {
-		t.Errorf("the one that had to go: %v", r.err(0, 1))
+	if r := f.increment(1, 1); !errors.Is(r.Err(0, 1), ErrSessionUnknown) {
+		t.Errorf("the one that had to go: %v", r.Err(0, 1))
 	}
-	if r := f.increment(0, 1); r.err(0, 1) != nil || r.results[0].Number != 1 {
-		t.Errorf("one that was used again: %v", r.err(0, 1))
+	if r := f.increment(0, 1); r.Err(0, 1) != nil || r.All[0].Number != 1 {
+		t.Errorf("one that was used again: %v", r.Err(0, 1))
 	}
 	// Whoever is new must be younger than those that went.
-	if r := f.increment(1<<20+1, 1); !errors.Is(r.err(0, 1), ErrSessionUnknown) {
-		t.Errorf("a new one of the same age: %v", r.err(0, 1))
+	if r := f.increment(1<<20+1, 1); !errors.Is(r.Err(0, 1), ErrSessionUnknown) {
+		t.Errorf("a new one of the same age: %v", r.Err(0, 1))
 	}
 	checkTable(t, f.m.sessions)
 	if whole := tableOf(t, f.m); len(whole) > 8<<20 {
@@ -422,34 +416,34 @@ func TestAsManySessionsAsMayBe(t *testing.T) {
 
 func TestPreviousValuesAreBounded(t *testing.T) {
 	f := newFiller(t)
-	swap := func(client int, request uint64, size int) opResults {
-		return f.apply(&entry{Kind: entryOps, Ops: []sessionOp{{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: make([]byte, size),
+	swap := func(client int, request uint64, size int) Results {
+		return f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: make([]byte, size),
 			ReturnPrevious: true}, Session: sessionOfNumber(client, request)}}})
 	}
 	f.increment(9, 1)
 	swap(1, 1, formatBounds.previous)
 	swap(1, 2, formatBounds.previous+1)
 	swap(1, 3, formatBounds.previous)
-	if r := swap(1, 2, 1); r.err(0, 1) != nil || len(r.results[0].Previous) != formatBounds.previous {
-		t.Errorf("a previous value that has room: %d bytes, %v", len(r.results[0].Previous), r.err(0, 1))
+	if r := swap(1, 2, 1); r.Err(0, 1) != nil || len(r.All[0].Previous) != formatBounds.previous {
+		t.Errorf("a previous value that has room: %d bytes, %v", len(r.All[0].Previous), r.Err(0, 1))
 	}
 	before := f.m.store.Load().Version()
-	if r := swap(1, 3, 1); !errors.Is(r.err(0, 1), ErrResultForgotten) || f.m.store.Load().Version() != before {
-		t.Errorf("a previous value that has none: %v", r.err(0, 1))
+	if r := swap(1, 3, 1); !errors.Is(r.Err(0, 1), ErrResultForgotten) || f.m.store.Load().Version() != before {
+		t.Errorf("a previous value that has none: %v", r.Err(0, 1))
 	}
 	for i := range uint64(2 * formatBounds.bytes / formatBounds.previous) {
 		swap(1, 4+i, formatBounds.previous)
 		checkTable(t, f.m.sessions)
 	}
-	if r := f.increment(9, 1); !errors.Is(r.err(0, 1), ErrSessionUnknown) {
-		t.Errorf("a session that was not used: %v", r.err(0, 1))
+	if r := f.increment(9, 1); !errors.Is(r.Err(0, 1), ErrSessionUnknown) {
+		t.Errorf("a session that was not used: %v", r.Err(0, 1))
 	}
-	if r := swap(1, 4, 1); !errors.Is(r.err(0, 1), ErrResultForgotten) {
-		t.Errorf("the session's own first: %v", r.err(0, 1))
+	if r := swap(1, 4, 1); !errors.Is(r.Err(0, 1), ErrResultForgotten) {
+		t.Errorf("the session's own first: %v", r.Err(0, 1))
 	}
 	whole := tableOf(t, f.m)
-	other := newShardMachine(1, &manualClock{})
-	if _, err := other.restore(bytes.NewReader(whole)); err != nil {
+	other := New(1, 0)
+	if _, err := other.Restore(bytes.NewReader(whole)); err != nil {
 		t.Fatal(err)
 	}
 	checkTable(t, other.sessions)
@@ -461,9 +455,9 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 // What a batch came to is known like any other result, over snapshots too, unless it is more than is kept.
 func TestBatchesAreDoneOnce(t *testing.T) {
 	f := newFiller(t)
-	do := func(request uint64, b *store.Batch) opResults {
+	do := func(request uint64, b *store.Batch) Results {
 		b.ResultBytesMax = 1 << 20
-		return f.apply(&entry{Kind: entryOps, Ops: []sessionOp{{Op: batchOp(b), Session: sessionOfNumber(1, request)}}})
+		return f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{{Op: batchOp(b), Session: sessionOfNumber(1, request)}}})
 	}
 	increment := store.Op{Kind: store.OpIncrement, Key: []byte("{t}n"), Delta: 1}
 	batches := []*store.Batch{
@@ -474,7 +468,7 @@ func TestBatchesAreDoneOnce(t *testing.T) {
 	}
 	var first []store.Result
 	for i, b := range batches {
-		first = append(first, do(uint64(i+1), b).results[0])
+		first = append(first, do(uint64(i+1), b).All[0])
 	}
 	if n, _, _ := f.m.store.Load().Get(uint16(shard.SlotOf([]byte("{t}n"))), []byte("{t}n"), nil); string(n) != "2" {
 		t.Fatalf("the counter is %s: the test proves nothing", n)
@@ -483,20 +477,20 @@ func TestBatchesAreDoneOnce(t *testing.T) {
 	if snapshot[1] != snapshotFull {
 		t.Errorf("a snapshot of format %d", snapshot[1])
 	}
-	for _, m := range []*shardMachine{f.m, newRestored(t, snapshot)} {
+	for _, m := range []*Machine{f.m, newRestored(t, snapshot)} {
 		f.m = m
 		checkTable(t, m.sessions)
 		version := m.store.Load().Version()
 		for i, b := range batches {
-			if r := do(uint64(i+1), b); r.err(0, 2) != nil || !reflect.DeepEqual(r.results[0], first[i]) || m.store.Load().Version() != version {
-				t.Errorf("batch %d again: %+v, %+v, %v; first %+v, %+v", i, r.results[0], r.results[0].Batch, r.err(0, 2), first[i], first[i].Batch)
+			if r := do(uint64(i+1), b); r.Err(0, 2) != nil || !reflect.DeepEqual(r.All[0], first[i]) || m.store.Load().Version() != version {
+				t.Errorf("batch %d again: %+v, %+v, %v; first %+v, %+v", i, r.All[0], r.All[0].Batch, r.Err(0, 2), first[i], first[i].Batch)
 			}
 		}
 	}
 	large := &store.Batch{Then: []store.Op{increment, {Kind: store.OpSet, Key: []byte("{t}"), Value: make([]byte, formatBounds.previous)}, {Kind: store.OpGet, Key: []byte("{t}")}}}
 	do(9, large)
-	if r := do(9, large); !errors.Is(r.err(0, 2), ErrResultForgotten) {
-		t.Errorf("a batch that brought back more than is kept: %+v, %v", r.results[0], r.err(0, 2))
+	if r := do(9, large); !errors.Is(r.Err(0, 2), ErrResultForgotten) {
+		t.Errorf("a batch that brought back more than is kept: %+v, %v", r.All[0], r.Err(0, 2))
 	}
 }
 
@@ -519,7 +513,7 @@ func TestANumberIsOneOperations(t *testing.T) {
 		for second, other := range all {
 			request++
 			do := func(op store.Op) store.Result {
-				return f.apply(&entry{Kind: entryOps, Ops: []sessionOp{{Op: op, Session: sessionOfNumber(1, request)}}}).results[0]
+				return f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{{Op: op, Session: sessionOfNumber(1, request)}}}).All[0]
 			}
 			if r := do(op); r.Status == store.StatusInvalid {
 				t.Fatalf("%s: %+v", first, r)
@@ -541,19 +535,19 @@ func TestBatchesThatCannotBe(t *testing.T) {
 		"a TTL":     {Then: []store.Op{touch, {Kind: store.OpSet, Key: []byte("{t}"), TTL: -1}}},
 		"no test":   {If: []store.Comparison{{Key: []byte("{t}")}}, Then: []store.Op{touch}},
 	} {
-		if r := f.apply(&entry{Kind: entryOps, Ops: []sessionOp{{Op: batchOp(b)}}}); r.results[0].Status != store.StatusInvalid {
-			t.Errorf("%s: %+v", name, r.results[0])
+		if r := f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{{Op: batchOp(b)}}}); r.All[0].Status != store.StatusInvalid {
+			t.Errorf("%s: %+v", name, r.All[0])
 		}
 	}
 	for name, b := range map[string]*store.Batch{
 		"a kind":      {Else: []store.Op{{Kind: 200, Key: []byte("{t}")}}},
 		"a condition": {If: []store.Comparison{{Key: []byte("{t}"), Condition: 9}}, Then: []store.Op{touch}},
 	} {
-		data, err := f.encoder.encode(&entry{Kind: entryOps, Time: f.now, Ops: []sessionOp{{Op: batchOp(b)}}})
+		data, err := f.encoder.Encode(&Entry{Kind: KindOps, Time: f.now, Ops: []SessionOp{{Op: batchOp(b)}}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := f.m.apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+		if _, err := f.m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
 			t.Errorf("%s of a newer build: %v", name, err)
 		}
 	}
@@ -564,25 +558,25 @@ func TestBatchesThatCannotBe(t *testing.T) {
 func TestPreviousValuesAreBoundedWithinAnEntry(t *testing.T) {
 	f := newFiller(t)
 	value := make([]byte, formatBounds.previous)
-	swap := func(client int, request uint64) sessionOp {
-		return sessionOp{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: value, ReturnPrevious: true}, Session: sessionOfNumber(client, request)}
+	swap := func(client int, request uint64) SessionOp {
+		return SessionOp{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: value, ReturnPrevious: true}, Session: sessionOfNumber(client, request)}
 	}
-	touch := func(client int, request uint64) sessionOp {
-		return sessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}, Session: sessionOfNumber(client, request)}
+	touch := func(client int, request uint64) SessionOp {
+		return SessionOp{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")}, Session: sessionOfNumber(client, request)}
 	}
 	full := uint64(formatBounds.bytes / (formatBounds.previous + recordBytes))
 	for i := range full + 1 { // the first one meets no value
-		f.apply(&entry{Kind: entryOps, Ops: []sessionOp{swap(1, i+1)}})
+		f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{swap(1, i+1)}})
 	}
-	if r := f.apply(&entry{Kind: entryOps, Ops: []sessionOp{touch(2, 1), touch(1, full+2), swap(2, 2)}}); r.refused != nil {
+	if r := f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{touch(2, 1), touch(1, full+2), swap(2, 2)}}); r.refused != nil {
 		t.Errorf("refused: %v", r.refused)
 	}
 	checkTable(t, f.m.sessions)
-	if _, err := newShardMachine(1, &manualClock{}).restore(bytes.NewReader(tableOf(t, f.m))); err != nil {
+	if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, f.m))); err != nil {
 		t.Errorf("its snapshot: %v", err)
 	}
-	if r := f.apply(&entry{Kind: entryOps, Ops: []sessionOp{swap(2, 2)}}); r.err(0, 1) != nil || len(r.results[0].Previous) != len(value) {
-		t.Errorf("sent again: %d bytes, %v", len(r.results[0].Previous), r.err(0, 1))
+	if r := f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{swap(2, 2)}}); r.Err(0, 1) != nil || len(r.All[0].Previous) != len(value) {
+		t.Errorf("sent again: %d bytes, %v", len(r.All[0].Previous), r.Err(0, 1))
 	}
 }
 
@@ -595,11 +589,11 @@ func TestSessionsAllocateNothing(t *testing.T) {
 	write := func() {
 		request++
 		s, why := table.use(name, request-min(request, 200), store.Time(request))
-		if why != refusedNot {
+		if why != notRefused {
 			t.Fatal(why.err(0, 1))
 		}
 		done, at, why := table.lookUp(s, request)
-		if done != nil || why != refusedNot {
+		if done != nil || why != notRefused {
 			t.Fatal("known already")
 		}
 		table.keep(s, at, request, 1, &result)
@@ -625,17 +619,17 @@ func TestQuietSessionsAreTrimmed(t *testing.T) {
 	f.increment(1, requests...)
 	last := sessionOfNumber(1, 1001)
 	last.Lowest = 1001
-	f.apply(&entry{Kind: entryOps, Ops: []sessionOp{{Op: store.Op{Kind: store.OpTouch, Key: []byte("n")}, Session: last}}})
+	f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{{Op: store.Op{Kind: store.OpTouch, Key: []byte("n")}, Session: last}}})
 	if n := cap(f.m.sessions.all[0].records); n < 1000 {
 		t.Fatalf("room for %d: the test proves nothing", n)
 	}
 	f.now += trimAfter
-	f.apply(&entry{Kind: entryTick})
+	f.apply(&Entry{Kind: KindTick})
 	if n := cap(f.m.sessions.all[0].records); n > 10 {
 		t.Errorf("room for %d results", n)
 	}
-	if r := f.increment(1, 1001); r.err(0, 1) != nil || r.results[0].Status != store.StatusOK {
-		t.Errorf("its result: %+v, %v", r.results[0], r.err(0, 1))
+	if r := f.increment(1, 1001); r.Err(0, 1) != nil || r.All[0].Status != store.StatusOK {
+		t.Errorf("its result: %+v, %v", r.All[0], r.Err(0, 1))
 	}
 }
 
@@ -650,21 +644,21 @@ func TestSnapshotWithoutSessionsIsPlain(t *testing.T) {
 	if once := tableOf(t, f.m); once[1] != snapshotOnce {
 		t.Errorf("format %d with a session", once[1])
 	}
-	f.apply(&entry{Kind: entryOps, Time: 1, Ops: []sessionOp{
+	f.apply(&Entry{Kind: KindOps, Time: 1, Ops: []SessionOp{
 		{Op: store.Op{Kind: store.OpSet, Key: []byte("{l}")}},
 		{Op: store.Op{Kind: store.OpAttach, Key: []byte("{l}k"), Lease: []byte("{l}")}},
 	}})
 	if leased := tableOf(t, f.m); leased[1] != snapshotFull {
 		t.Errorf("format %d with a lease", leased[1])
 	}
-	if _, err := f.m.restore(bytes.NewReader(plain)); err != nil || len(f.m.sessions.places) != 0 {
+	if _, err := f.m.Restore(bytes.NewReader(plain)); err != nil || len(f.m.sessions.places) != 0 {
 		t.Errorf("after the plain snapshot: %d sessions, %v", len(f.m.sessions.places), err)
 	}
 }
 
 // What no table could have held is refused.
 func TestSnapshotRefusesSessions(t *testing.T) {
-	oneGoroutine(t)
+	skipIfShort(t)
 	f := newFiller(t)
 	f.increment(1, 1, 2)
 	f.increment(2, 1)
@@ -701,18 +695,26 @@ func TestSnapshotRefusesSessions(t *testing.T) {
 		m := newRestored(t, tableOf(t, f.m))
 		m.sessions = good()
 		spoil(m.sessions)
-		if _, err := newShardMachine(1, &manualClock{}).restore(bytes.NewReader(tableOf(t, m))); !errors.Is(err, ErrBadSnapshot) {
+		if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, m))); !errors.Is(err, ErrBadSnapshot) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	newRestored(t, tableOf(t, f.m)) // unspoilt it is taken
 }
 
-func newRestored(t *testing.T, snapshot []byte) *shardMachine {
+func newRestored(t *testing.T, snapshot []byte) *Machine {
 	t.Helper()
-	m := newShardMachine(1, &manualClock{})
-	if _, err := m.restore(bytes.NewReader(snapshot)); err != nil {
+	m := New(1, 0)
+	if _, err := m.Restore(bytes.NewReader(snapshot)); err != nil {
 		t.Fatal(err)
 	}
 	return m
+}
+
+// skipIfShort skips a long test. It has one goroutine, so the race detector, which runs with -short, has nothing to find.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long")
+	}
 }

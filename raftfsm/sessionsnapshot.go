@@ -53,31 +53,31 @@ func (f *frozenSessions) format() uint64 {
 	return snapshotOnce
 }
 
-func (f *frozenSessions) write(w *fieldWriter) {
-	w.array(sessionsFields)
-	w.uint(tagSessions)
-	w.int(int64(f.horizon))
+func (f *frozenSessions) write(w *Writer) {
+	w.Array(sessionsFields)
+	w.Uint(tagSessions)
+	w.Int(int64(f.horizon))
 	all := slices.DeleteFunc(f.all, func(s *session) bool { return s == nil })
 	slices.SortFunc(all, func(a, b *session) int { return cmp.Compare(a.turn, b.turn) })
 	for _, s := range all {
-		w.array(sessionFields)
-		w.uint(tagSession)
-		w.bytes(s.client[:])
-		w.int(int64(s.born))
-		w.int(int64(s.used))
-		w.uint(s.lowest)
-		w.uint(s.forgotten)
+		w.Array(sessionFields)
+		w.Uint(tagSession)
+		w.Bytes(s.client[:])
+		w.Int(int64(s.born))
+		w.Int(int64(s.used))
+		w.Uint(s.lowest)
+		w.Uint(s.forgotten)
 		for _, r := range s.kept() {
-			w.array(recordFields)
-			w.uint(tagRecord)
-			w.uint(r.request)
-			w.uint(uint64(r.slot))
-			w.uint(uint64(r.status))
-			w.uint(uint64(r.flags))
-			w.uint(uint64(r.version))
-			w.int(r.number)
-			w.uint(uint64(r.previousVersion))
-			w.bytes(s.previous[r.request])
+			w.Array(recordFields)
+			w.Uint(tagRecord)
+			w.Uint(r.request)
+			w.Uint(uint64(r.slot))
+			w.Uint(uint64(r.status))
+			w.Uint(uint64(r.flags))
+			w.Uint(uint64(r.version))
+			w.Int(r.number)
+			w.Uint(uint64(r.previousVersion))
+			w.Bytes(s.previous[r.request])
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (s *scheduler) shrink() {
 		if !known {
 			trend.peak = l.stores.Log.DiskBytes() // the keys may have gone before a restart
 		}
-		if size := snapshotSize(m.store.Load().Stats()); trend.halved(size) {
+		if size := snapshotSize(m.Store().Stats()); trend.halved(size) {
 			worth := l.stores.Log.DiskBytes() > 2*size+shrinkBytesMin/int64(len(groups))
 			if !worth || l.shrink() {
 				trend.peak = size

@@ -48,8 +48,8 @@ const (
 	snapshotBufferBytes = 256 << 10
 )
 
-// frozenShard implements frozen for a shard's store.
-type frozenShard struct {
+// Snapshot implements frozen for a shard's store.
+type Snapshot struct {
 	shard    shard.ID
 	index    uint64
 	view     *store.View
@@ -57,33 +57,33 @@ type frozenShard struct {
 	sessions frozenSessions
 }
 
-func (m *shardMachine) freeze(index uint64) (frozen, error) {
-	return &frozenShard{shard: m.shard, index: index, view: m.store.Load().Freeze(), offset: m.offset.Load(),
-		sessions: m.sessions.freeze()}, nil
+func (m *Machine) Freeze(index uint64) *Snapshot {
+	return &Snapshot{shard: m.shard, index: index, view: m.store.Load().Freeze(), offset: m.offset.Load(),
+		sessions: m.sessions.freeze()}
 }
 
-func (f *frozenShard) sharedBytes() int64 { return f.view.Stats().Bytes }
+func (f *Snapshot) SharedBytes() int64 { return f.view.Stats().Bytes }
 
-func (f *frozenShard) release() { f.view.Close() }
+func (f *Snapshot) Release() { f.view.Close() }
 
 // stepItems items and slots of a snapshot are written before whoever else can run goes first: some fifty microseconds' work. A goroutine that never waits keeps its processor for
 // ten milliseconds, and each message of a write would wait as long for it.
 const stepItems = 64
 
-func (f *frozenShard) persist(out io.Writer) error {
+func (f *Snapshot) Persist(out io.Writer) error {
 	buffered := bufio.NewWriterSize(out, snapshotBufferBytes)
-	w := fieldWriter{enc: msgpack.NewEncoder(buffered)}
+	w := Writer{Enc: msgpack.NewEncoder(buffered)}
 	var item []byte
-	w.enc.UseCompactInts(true)
+	w.Enc.UseCompactInts(true)
 	format := f.format()
-	w.array(headerFields(format))
-	w.uint(format)
-	w.uint(uint64(f.shard))
-	w.uint(f.index)
-	w.int(int64(f.view.Time()))
-	w.uint(uint64(f.view.Version()))
+	w.Array(headerFields(format))
+	w.Uint(format)
+	w.Uint(uint64(f.shard))
+	w.Uint(f.index)
+	w.Int(int64(f.view.Time()))
+	w.Uint(uint64(f.view.Version()))
 	if f.offset != nil {
-		w.int(int64(*f.offset))
+		w.Int(int64(*f.offset))
 	}
 	slots, items := 0, 0
 	step := func() {
@@ -94,9 +94,9 @@ func (f *frozenShard) persist(out io.Writer) error {
 	for _, slot := range f.view.Slots() {
 		slots++
 		step()
-		w.array(2)
-		w.uint(tagSlot)
-		w.uint(uint64(slot))
+		w.Array(2)
+		w.Uint(tagSlot)
+		w.Uint(uint64(slot))
 		omit := knownbad.SnapshotKey
 		err := f.view.Slot(slot, func(it store.Item) error {
 			if omit {
@@ -117,23 +117,23 @@ func (f *frozenShard) persist(out io.Writer) error {
 		return err
 	}
 	if format == snapshotPlain {
-		w.array(3)
+		w.Array(3)
 	} else {
 		f.sessions.write(&w)
-		w.array(5)
+		w.Array(5)
 	}
-	w.uint(tagEnd)
-	w.uint(uint64(slots))
-	w.uint(uint64(items))
+	w.Uint(tagEnd)
+	w.Uint(uint64(slots))
+	w.Uint(uint64(items))
 	if format != snapshotPlain {
-		w.uint(uint64(f.sessions.sessions))
-		w.uint(uint64(f.sessions.records))
+		w.Uint(uint64(f.sessions.sessions))
+		w.Uint(uint64(f.sessions.records))
 	}
-	return errors.Join(w.err, buffered.Flush())
+	return errors.Join(w.Err, buffered.Flush())
 }
 
 // format is the lowest that can say it all.
-func (f *frozenShard) format() uint64 {
+func (f *Snapshot) format() uint64 {
 	switch {
 	case f.offset != nil:
 		return snapshotWall
@@ -155,18 +155,18 @@ func appendItem(b []byte, it *store.Item) []byte {
 	if it.Lease != nil {
 		fields = attachedFields
 	}
-	b = appendUint(appendArray(b, fields), tagItem)
-	b = appendBytes(appendBytes(b, it.Key), it.Value)
-	b = appendInt(appendUint(b, uint64(it.Version)), int64(it.ExpiresAt))
+	b = AppendUint(AppendArray(b, fields), tagItem)
+	b = AppendBytes(AppendBytes(b, it.Key), it.Value)
+	b = AppendInt(AppendUint(b, uint64(it.Version)), int64(it.ExpiresAt))
 	if it.Lease != nil {
-		b = appendBytes(b, it.Lease)
+		b = AppendBytes(b, it.Lease)
 	}
 	return b
 }
 
-// restore implements machine: the store is built aside and swapped in only after the end tag and the end of
+// Restore implements machine: the store is built aside and swapped in only after the end tag and the end of
 // the stream, where storage has verified the checksum.
-func (m *shardMachine) restore(source io.Reader) (uint64, error) {
+func (m *Machine) Restore(source io.Reader) (uint64, error) {
 	buffered := bufio.NewReaderSize(source, snapshotBufferBytes)
 	state, err := readSnapshot(buffered, m.shard, m.sessions.bounds)
 	if err != nil {
@@ -349,23 +349,23 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 func (r *snapshotReader) itemsAtHand(b *store.Builder, slot int) (items int, err error) {
 	window, _ := r.source.Peek(r.source.Buffered())
 	for left := len(window); ; items++ {
-		f := fieldReader{data: window[len(window)-left:]}
-		n := f.array(attachedFields)
-		if f.uint() != tagItem || n != itemFields && (n != attachedFields || r.format < snapshotFull) {
+		f := Reader{Data: window[len(window)-left:]}
+		n := f.Array(attachedFields)
+		if f.Uint() != tagItem || n != itemFields && (n != attachedFields || r.format < snapshotFull) {
 			break
 		}
-		it := store.Item{Key: f.bytes(), Value: f.bytes(), Version: store.Version(f.uint()), ExpiresAt: store.Time(f.int())}
+		it := store.Item{Key: f.Bytes(), Value: f.Bytes(), Version: store.Version(f.Uint()), ExpiresAt: store.Time(f.Int())}
 		if n == attachedFields {
-			it.Lease = f.bytes()
+			it.Lease = f.Bytes()
 		}
-		if f.err != nil || n == attachedFields && it.Lease == nil {
+		if f.Err != nil || n == attachedFields && it.Lease == nil {
 			break
 		}
 		if err := put(b, slot, &it); err != nil {
 			return items, err
 		}
-		r.source.Discard(left - f.left())
-		left = f.left()
+		r.source.Discard(left - f.Left())
+		left = f.Left()
 	}
 	return items, nil
 }

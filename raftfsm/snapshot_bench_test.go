@@ -13,7 +13,7 @@ import (
 // BenchmarkSnapshot writes and restores a shard of 4 million keys, from and to memory. An op is all of it.
 func BenchmarkSnapshot(b *testing.B) {
 	const keys = 4_000_000
-	m := newShardMachine(1, &manualClock{wall: 5})
+	m := New(1, 0)
 	s := m.store.Load()
 	for slot := range uint16(store.SlotCount) {
 		s.Own(slot)
@@ -24,12 +24,9 @@ func BenchmarkSnapshot(b *testing.B) {
 		s.Apply(uint16(shard.SlotOf(op.Key)), &op)
 	}
 	persist := func(out io.Writer) {
-		f, err := m.freeze(1)
-		if err != nil {
-			b.Fatal(err)
-		}
-		defer f.release()
-		if err := f.persist(out); err != nil {
+		f := m.Freeze(1)
+		defer f.Release()
+		if err := f.Persist(out); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -46,7 +43,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.SetBytes(int64(whole.Len()))
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, err := m.restore(bytes.NewReader(whole.Bytes())); err != nil {
+			if _, err := m.Restore(bytes.NewReader(whole.Bytes())); err != nil {
 				b.Fatal(err)
 			}
 		}

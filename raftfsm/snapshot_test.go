@@ -1,66 +1,12 @@
 package raftfsm
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
-	"testing/iotest"
 	"testing/synctest"
 	"time"
-
-	"github.com/ostraka-db/ostraka/shard"
-	"github.com/ostraka-db/ostraka/store"
 )
-
-// chunks reads in pieces of so many bytes, so that items end anywhere in what is at hand.
-type chunks struct {
-	from io.Reader
-	size int
-}
-
-func (c chunks) Read(p []byte) (int, error) { return c.from.Read(p[:min(len(p), c.size)]) }
-
-// A snapshot is read alike however its bytes come: field by field, or items at once.
-func TestSnapshotInPieces(t *testing.T) {
-	m := newShardMachine(1, &manualClock{wall: 5})
-	s := m.store.Load()
-	for slot := range uint16(store.SlotCount) {
-		s.Own(slot)
-	}
-	for i := range 2000 {
-		key := fmt.Appendf(nil, "{%d}%d", i%20, i)
-		op := store.Op{Kind: store.OpSet, Key: key, Value: bytes.Repeat([]byte{byte(i)}, i%300)}
-		switch {
-		case i < 20:
-			op.TTL = 1000
-		case i%5 == 0:
-			op.Kind, op.Lease = store.OpAttach, fmt.Appendf(nil, "{%d}%d", i%20, i%20)
-		case i%7 == 0:
-			op.TTL = int64(i)
-		case i%97 == 0:
-			op.Value = bytes.Repeat([]byte{byte(i)}, 20_000+i) // not in the store's arena, and smaller than the reader's buffer
-		case i%401 == 0:
-			op.Value = make([]byte, 2*snapshotBufferBytes)
-		}
-		if r := s.Apply(uint16(shard.SlotOf(key)), &op); r.Status != store.StatusOK {
-			t.Fatal(r.Status)
-		}
-	}
-	whole := tableOf(t, m)
-	for name, source := range map[string]io.Reader{
-		"at once": bytes.NewReader(whole), "by the byte": iotest.OneByteReader(bytes.NewReader(whole)),
-		"by 100": chunks{bytes.NewReader(whole), 100}, "by 5000": chunks{bytes.NewReader(whole), 5000},
-	} {
-		restored := newShardMachine(1, &manualClock{wall: 5})
-		if _, err := restored.restore(source); err != nil {
-			t.Errorf("%s: %v", name, err)
-		} else if restored.store.Load().Stats() != s.Stats() || !bytes.Equal(tableOf(t, restored), whole) {
-			t.Errorf("%s: another state", name)
-		}
-	}
-}
 
 func TestLogBytesUntilTheNextSnapshot(t *testing.T) {
 	const mib = 1 << 20

@@ -38,7 +38,7 @@ func (l *life) now() store.Time {
 
 // followsWallClock reports whether the shard has an offset, or may be given one.
 func (h *Host) followsWallClock(m *shardMachine) bool {
-	return m.offset.Load() != nil || h.cfg.FormatLevel() >= WallClockLevel
+	return m.Offset() != nil || h.cfg.FormatLevel() >= WallClockLevel
 }
 
 // startClock sets the clock of a term that is about to begin, and commits the step over the time without a leader.
@@ -59,7 +59,7 @@ func (g *Group) startClock(ctx context.Context, l *life, lead *leadTerm) error {
 	clock.last = cmp.Or(clock.last, wall.earliest) // a new shard has no time yet
 	before, known := m.timeAt(clock.last, wall)
 	after := before.stepped(wall)
-	_, expiring := m.store.Load().NextExpiry()
+	_, expiring := m.Store().NextExpiry()
 	if gap := before.gap(wall); gap > store.Time(h.cfg.ClockStepMax.Milliseconds()) {
 		if expiring {
 			clock.held = duration(gap)
@@ -85,14 +85,14 @@ func (g *Group) startClock(ctx context.Context, l *life, lead *leadTerm) error {
 
 // timeAt pairs a shard time with the shard's offset. A shard without one gets the first, and known is false.
 func (m *shardMachine) timeAt(now store.Time, wall wallTime) (t shardTime, known bool) {
-	if offset := m.offset.Load(); offset != nil {
+	if offset := m.Offset(); offset != nil {
 		return shardTime{now: now, offset: *offset}, true
 	}
 	return shardTime{now: now, offset: wall.latest - now}, false
 }
 
 func (l *life) commitTime(ctx context.Context, t shardTime) error {
-	_, err := l.proposer.entry(ctx, &entry{Kind: entryClock, Time: t.now, Offset: t.offset})
+	_, err := l.proposer.entry(ctx, &Entry{Kind: KindClock, Time: t.now, Offset: t.offset})
 	return err
 }
 
@@ -175,7 +175,7 @@ func (l *life) checkClock(ctx context.Context, samples clockSamples, decision Cl
 	}
 	before, known := m.timeAt(now, wall)
 	after := before.rebased(wall)
-	_, expiring := m.store.Load().NextExpiry()
+	_, expiring := m.Store().NextExpiry()
 	switch {
 	case !known:
 		after = before

@@ -31,7 +31,7 @@ func (h *Host) Use(slots bool, keys int) []ShardUse {
 		if err != nil {
 			continue
 		}
-		s := m.store.Load()
+		s := m.Store()
 		u := ShardUse{Shard: g.spec.Shard, Leads: g.IsLeader(), Window: window}
 		if slots {
 			u.Slots = s.SlotUses()
@@ -48,7 +48,7 @@ func (h *Host) Use(slots bool, keys int) []ShardUse {
 func (s *scheduler) rotateUse() {
 	for _, g := range s.host.Groups() {
 		if _, m, err := g.life(); err == nil {
-			m.store.Load().Rotate()
+			m.Store().Rotate()
 		}
 	}
 	now := s.host.cfg.Clock.Monotonic()

@@ -141,7 +141,7 @@ func (h *Host) Verify(ctx context.Context, group shard.ID, from uint16, asked bo
 		return nil, err
 	}
 	cfg := h.cfg.Verify
-	to, slots, sum := m.store.Load().Extent(from, cfg.SlotsMax, cfg.KeysMax, cfg.BytesMax)
+	to, slots, sum := m.Store().Extent(from, cfg.SlotsMax, cfg.KeysMax, cfg.BytesMax)
 	if slots == 0 {
 		return &Verification{Shard: group, From: from, To: store.SlotCount}, nil
 	}
@@ -174,7 +174,7 @@ func (r *round) compare(ctx context.Context, from, to uint16) (*Verification, er
 	if err != nil {
 		return nil, err
 	}
-	response, err := r.life.proposer.entry(ctx, markEntry(from, to))
+	response, err := r.life.proposer.entry(ctx, MarkEntry(from, to))
 	if err != nil {
 		return nil, err
 	}

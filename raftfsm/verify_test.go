@@ -109,7 +109,7 @@ func (n *testNode) spoil(key, value string) uint16 {
 		n.c.t.Fatal(err)
 	}
 	slot := uint16(shard.SlotOf([]byte(key)))
-	if r := m.store.Load().Apply(slot, &store.Op{Kind: store.OpSet, Key: []byte(key), Value: []byte(value)}); r.Status != store.StatusOK {
+	if r := m.Store().Apply(slot, &store.Op{Kind: store.OpSet, Key: []byte(key), Value: []byte(value)}); r.Status != store.StatusOK {
 		n.c.t.Fatal(r)
 	}
 	return slot
@@ -376,7 +376,7 @@ func TestSnapshotsDontKeepDamage(t *testing.T) {
 		for round := range uint32(2) {
 			l, m, _ := n.group(1).life()
 			before := l.snapshotIndex()
-			m.store.Load().Scan(key, nil, 1, 0, func(_, value []byte, _ store.Meta) bool {
+			m.Store().Scan(key, nil, 1, 0, func(_, value []byte, _ store.Meta) bool {
 				value[0] ^= 1
 				return false
 			})
@@ -473,7 +473,7 @@ func TestJudge(t *testing.T) {
 // TestAuditorKeepsToItsShare: with a share of a tenth, counting takes several times as long as with all of a core.
 func TestAuditorKeepsToItsShare(t *testing.T) {
 	oneGoroutine(t)
-	s := store.New(formatLimits)
+	s := store.New(store.MaxLimits())
 	s.Own(1)
 	for i := range 100_000 {
 		s.Apply(1, &store.Op{Kind: store.OpSet, Key: fmt.Append(nil, i), Value: make([]byte, 100)})
@@ -497,16 +497,16 @@ func TestAuditorKeepsToItsShare(t *testing.T) {
 
 // A store that was replaced by a snapshot's is not held by its last audit, whether that still waits or has been counted.
 func TestAuditsLetGoOfTheirStore(t *testing.T) {
-	m := newShardMachine(1, &manualClock{})
-	m.store.Load().Own(1)
+	m := testMachine()
+	m.Store().Own(1)
 	for _, counted := range []bool{false, true} {
 		m.mark(1, 0, store.SlotCount)
 		if c := m.capture.Load(); counted {
 			c.phase.Store(captureCounts)
 			c.end(nil)
 		}
-		snapshot, before := tableOf(t, m), weak.Make(m.store.Load())
-		if _, err := m.restore(bytes.NewReader(snapshot)); err != nil {
+		snapshot, before := snapshotOf(t, m), weak.Make(m.Store())
+		if _, err := m.Restore(bytes.NewReader(snapshot)); err != nil {
 			t.Fatal(err)
 		}
 		runtime.GC()
@@ -518,8 +518,8 @@ func TestAuditsLetGoOfTheirStore(t *testing.T) {
 
 // A capture that is given up while it waits is closed at once, and while it is counted soon; the auditor keeps none of them.
 func TestCapturesAreGivenUp(t *testing.T) {
-	m := newShardMachine(1, NewSystemClock())
-	m.store.Load().Own(1)
+	m := testMachine()
+	m.Store().Own(1)
 	for i := range uint64(100) {
 		m.mark(i+1, 0, store.SlotCount)
 	}

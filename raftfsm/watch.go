@@ -21,10 +21,10 @@ func (g *Group) Changes() (Changes, error) {
 	if err != nil {
 		return Changes{}, err
 	}
-	if m.history == nil {
+	if m.History() == nil {
 		return Changes{}, ErrNoHistory
 	}
-	return Changes{History: m.history, Ended: l.ctx.Done()}, nil
+	return Changes{History: m.History(), Ended: l.ctx.Done()}, nil
 }
 
 // Position returns a position in the shard's changes that lies behind all writes acknowledged before the call, and before all that
@@ -34,9 +34,9 @@ func (g *Group) Position(ctx context.Context) (store.Position, error) {
 	if err != nil {
 		return store.Position{}, err
 	}
-	if r.machine.history == nil {
+	if r.machine.History() == nil {
 		return store.Position{}, ErrNoHistory
 	}
-	_, at := r.machine.history.End()
+	_, at := r.machine.History().End()
 	return at, nil
 }

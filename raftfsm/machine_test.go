@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
+	"testing/iotest"
 
 	"github.com/cockroachdb/datadriven"
 
@@ -15,22 +16,12 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// manualClock is a Clock that only tests move.
-type manualClock struct {
-	mono time.Duration
-	wall int64
-}
-
-func (c *manualClock) Monotonic() time.Duration { return c.mono }
-func (c *manualClock) WallMilli() int64         { return c.wall }
-
-// machineHarness drives a shardMachine by hand, without raft, from transcripts.
+// machineHarness drives a Machine by hand, without raft, from transcripts.
 type machineHarness struct {
 	t       *testing.T
-	clock   *manualClock
-	m       *shardMachine
+	m       *Machine
 	index   uint64
-	frozen  frozen
+	frozen  *Snapshot
 	written []byte
 }
 
@@ -38,8 +29,7 @@ type machineHarness struct {
 // the machine answers, after reading the difference.
 func TestShardMachineTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/machine", func(t *testing.T, path string) {
-		clock := &manualClock{wall: 1_000_000}
-		h := &machineHarness{t: t, clock: clock, m: newShardMachine(1, clock)}
+		h := &machineHarness{t: t, m: New(1, 0)}
 		datadriven.RunTest(t, path, h.run)
 	})
 }
@@ -61,11 +51,11 @@ func (h *machineHarness) run(t *testing.T, d *datadriven.TestData) string {
 	}
 	switch d.Cmd {
 	case "own":
-		return h.apply(&entry{Kind: entryOwn, Time: store.Time(number("time")), Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
+		return h.apply(&Entry{Kind: KindOwn, Time: store.Time(number("time")), Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
 	case "tick":
-		return h.apply(&entry{Kind: entryTick, Time: store.Time(number("time"))})
+		return h.apply(&Entry{Kind: KindTick, Time: store.Time(number("time"))})
 	case "reap":
-		return h.apply(&entry{Kind: entryReap, Time: store.Time(number("time")), Slot: uint16(shard.SlotOf([]byte(arg("key")))),
+		return h.apply(&Entry{Kind: KindReap, Time: store.Time(number("time")), Slot: uint16(shard.SlotOf([]byte(arg("key")))),
 			Cutoff: store.Time(number("cutoff")), Limit: int(number("limit"))})
 	case "ops":
 		return h.ops(d, store.Time(number("time")))
@@ -73,26 +63,19 @@ func (h *machineHarness) run(t *testing.T, d *datadriven.TestData) string {
 		return h.state()
 	case "sessions":
 		return h.sessions()
-	case "clock":
-		h.clock.mono += time.Duration(number("mono")) * time.Millisecond
-		h.clock.wall += number("wall")
-		return fmt.Sprintf("now %d", h.m.now())
 	case "freeze":
-		var err error
-		if h.frozen, err = h.m.freeze(h.index); err != nil {
-			return err.Error()
-		}
+		h.frozen = h.m.Freeze(h.index)
 		return fmt.Sprintf("frozen at %d", h.index)
 	case "persist":
 		var out bytes.Buffer
-		if err := h.frozen.persist(&out); err != nil {
+		if err := h.frozen.Persist(&out); err != nil {
 			return err.Error()
 		}
-		h.frozen.release()
+		h.frozen.Release()
 		h.written = out.Bytes()
 		return ""
 	case "restore":
-		index, err := h.m.restore(bytes.NewReader(h.written))
+		index, err := h.m.Restore(bytes.NewReader(h.written))
 		if err != nil {
 			return err.Error()
 		}
@@ -103,23 +86,23 @@ func (h *machineHarness) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (h *machineHarness) apply(ent *entry) string {
-	data, err := new(entryEncoder).encode(ent)
+func (h *machineHarness) apply(ent *Entry) string {
+	data, err := new(Encoder).Encode(ent)
 	if err != nil {
 		h.t.Fatal(err)
 	}
 	h.index++
-	response, err := h.m.apply(h.index, data)
+	response, err := h.m.Apply(h.index, data)
 	switch r := response.(type) {
 	case nil:
 		if err != nil {
 			return err.Error()
 		}
 		return "ok"
-	case opResults:
+	case Results:
 		var b strings.Builder
-		for i, one := range r.results {
-			if err := r.err(i, 1); err != nil {
+		for i, one := range r.All {
+			if err := r.Err(i, 1); err != nil {
 				fmt.Fprintf(&b, "refused: %v\n", err)
 				continue
 			}
@@ -141,7 +124,7 @@ func (h *machineHarness) apply(ent *entry) string {
 // ops reads one op a line: KIND KEY [VALUE] [ttl=N] [if=absent|exists|N] [old=V] [keep] [previous] [lease=KEY]
 // [of=CLIENT@BORN #REQUEST [low=N]]
 func (h *machineHarness) ops(d *datadriven.TestData, at store.Time) string {
-	ent := &entry{Kind: entryOps, Time: at}
+	ent := &Entry{Kind: KindOps, Time: at}
 	kinds := map[string]store.OpKind{"set": store.OpSet, "del": store.OpDelete, "cas": store.OpCompareAndSet,
 		"incr": store.OpIncrement, "append": store.OpAppend, "expire": store.OpExpire, "persist": store.OpPersist, "touch": store.OpTouch}
 	for line := range strings.Lines(d.Input) {
@@ -187,7 +170,7 @@ func (h *machineHarness) ops(d *datadriven.TestData, at store.Time) string {
 				d.Fatalf(h.t, "what is %q?", f)
 			}
 		}
-		ent.Ops = append(ent.Ops, sessionOp{Op: op, Session: session})
+		ent.Ops = append(ent.Ops, SessionOp{Op: op, Session: session})
 	}
 	return h.apply(ent)
 }
@@ -226,49 +209,46 @@ func (h *machineHarness) sessions() string {
 // Two replicas that apply the same entries are equal, whatever their clocks say, and so is one that was
 // restored from a snapshot of the other midway.
 func TestShardMachinesAgree(t *testing.T) {
-	a := newShardMachine(1, &manualClock{wall: 5})
-	b := newShardMachine(1, &manualClock{wall: 999_999_999_999, mono: time.Hour})
-	encoder := new(entryEncoder)
+	a := New(1, 0)
+	b := New(1, 0)
+	encoder := new(Encoder)
 	index := uint64(0)
-	both := func(ent *entry) {
-		data, err := encoder.encode(ent)
+	both := func(ent *Entry) {
+		data, err := encoder.Encode(ent)
 		if err != nil {
 			t.Fatal(err)
 		}
 		index++
-		for _, m := range []*shardMachine{a, b} {
-			if _, err := m.apply(index, data); err != nil {
+		for _, m := range []*Machine{a, b} {
+			if _, err := m.Apply(index, data); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	both(&entry{Kind: entryOwn, Time: 10, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
+	both(&Entry{Kind: KindOwn, Time: 10, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}})
 	for i := range 2000 {
 		key := []byte(fmt.Sprint("key", i%300))
-		ops := []sessionOp{
+		ops := []SessionOp{
 			{Op: store.Op{Kind: store.OpSet, Key: key, Value: []byte(fmt.Sprint(i)), TTL: int64(i % 7 * 10)}},
 			{Op: store.Op{Kind: store.OpAppend, Key: key, Value: []byte("x")}},
 			{Op: store.Op{Kind: store.OpDelete, Key: []byte(fmt.Sprint("key", i%11))}},
 			{Op: store.Op{Kind: store.OpAttach, Key: fmt.Appendf(nil, "{lease}%d", i%50), Value: key, Lease: []byte("{lease}")}},
 		}
 		if i%40 == 0 { // it lives on half of the time
-			ops = append(ops, sessionOp{Op: store.Op{Kind: store.OpSet, Key: []byte("{lease}"), TTL: int64(20 + i%80)}})
+			ops = append(ops, SessionOp{Op: store.Op{Kind: store.OpSet, Key: []byte("{lease}"), TTL: int64(20 + i%80)}})
 		}
-		both(&entry{Kind: entryOps, Time: store.Time(10 + i), Ops: ops})
+		both(&Entry{Kind: KindOps, Time: store.Time(10 + i), Ops: ops})
 		if i%50 == 0 {
-			both(&entry{Kind: entryReap, Time: store.Time(10 + i), Slot: uint16(shard.SlotOf(key)), Cutoff: store.Time(10 + i), Limit: 3})
+			both(&Entry{Kind: KindReap, Time: store.Time(10 + i), Slot: uint16(shard.SlotOf(key)), Cutoff: store.Time(10 + i), Limit: 3})
 		}
 		if i == 1000 {
-			f, err := a.freeze(index)
-			if err != nil {
-				t.Fatal(err)
-			}
+			f := a.Freeze(index)
 			var out bytes.Buffer
-			if err := f.persist(&out); err != nil {
+			if err := f.Persist(&out); err != nil {
 				t.Fatal(err)
 			}
-			f.release()
-			if got, err := b.restore(&out); err != nil || got != index {
+			f.Release()
+			if got, err := b.Restore(&out); err != nil || got != index {
 				t.Fatalf("restored at %d: %v, want %d", got, err, index)
 			}
 		}
@@ -281,44 +261,41 @@ func TestShardMachinesAgree(t *testing.T) {
 // A kind of op that this build does not know must not be answered with a status: a newer build would have
 // applied it.
 func TestUnknownOpStopsTheReplica(t *testing.T) {
-	m := newShardMachine(1, &manualClock{wall: 5})
-	data, err := new(entryEncoder).encode(&entry{Kind: entryOps, Time: 1, Ops: []sessionOp{{Op: store.Op{Kind: 200, Key: []byte("k")}}}})
+	m := New(1, 0)
+	data, err := new(Encoder).Encode(&Entry{Kind: KindOps, Time: 1, Ops: []SessionOp{{Op: store.Op{Kind: 200, Key: []byte("k")}}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestSnapshotRefuses(t *testing.T) {
-	m := newShardMachine(1, &manualClock{wall: 5})
-	for _, ent := range []*entry{
-		{Kind: entryOwn, Time: 10, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}},
-		{Kind: entryOps, Time: 11, Ops: []sessionOp{{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v")}}}},
+	m := New(1, 0)
+	for _, ent := range []*Entry{
+		{Kind: KindOwn, Time: 10, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}},
+		{Kind: KindOps, Time: 11, Ops: []SessionOp{{Op: store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v")}}}},
 	} {
-		data, err := new(entryEncoder).encode(ent)
+		data, err := new(Encoder).Encode(ent)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := m.apply(1, data); err != nil {
+		if _, err := m.Apply(1, data); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f, err := m.freeze(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := m.Freeze(2)
 	var out bytes.Buffer
-	if err := f.persist(&out); err != nil {
+	if err := f.Persist(&out); err != nil {
 		t.Fatal(err)
 	}
-	f.release()
+	f.Release()
 	whole := out.Bytes()
 	before := m.store.Load()
 	refused := func(name string, data []byte) {
 		t.Helper()
-		if _, err := m.restore(bytes.NewReader(data)); !errors.Is(err, ErrBadSnapshot) {
+		if _, err := m.Restore(bytes.NewReader(data)); !errors.Is(err, ErrBadSnapshot) {
 			t.Errorf("%s: %v, want ErrBadSnapshot", name, err)
 		}
 		if m.store.Load() != before {
@@ -329,33 +306,30 @@ func TestSnapshotRefuses(t *testing.T) {
 		refused(fmt.Sprintf("cut at %d", n), whole[:n])
 	}
 	refused("bytes after the end", append(bytes.Clone(whole), 0))
-	other := newShardMachine(2, &manualClock{})
-	if _, err := other.restore(bytes.NewReader(whole)); !errors.Is(err, ErrBadSnapshot) {
+	other := New(2, 0)
+	if _, err := other.Restore(bytes.NewReader(whole)); !errors.Is(err, ErrBadSnapshot) {
 		t.Errorf("another shard's snapshot: %v", err)
 	}
-	if _, err := m.restore(bytes.NewReader(whole)); err != nil {
+	if _, err := m.Restore(bytes.NewReader(whole)); err != nil {
 		t.Errorf("the whole snapshot: %v", err)
 	}
 }
 
 func FuzzReadSnapshot(f *testing.F) {
-	m := newShardMachine(1, &manualClock{wall: 5})
+	m := New(1, 0)
 	m.store.Load().Own(uint16(shard.SlotOf([]byte("k"))))
 	seed := func() {
-		frozen, err := m.freeze(2)
-		if err != nil {
-			f.Fatal(err)
-		}
-		defer frozen.release()
+		frozen := m.Freeze(2)
+		defer frozen.Release()
 		var out bytes.Buffer
-		if err := frozen.persist(&out); err != nil {
+		if err := frozen.Persist(&out); err != nil {
 			f.Fatal(err)
 		}
 		f.Add(out.Bytes())
 	}
 	write := func(op store.Op, session Session) {
-		data := new(entryEncoder).encodeWrites(9, []*Write{{Op: op, Session: session}})
-		if _, err := m.apply(1, data); err != nil {
+		data := encodeOps(new(Encoder), 9, []*SessionOp{{Op: op, Session: session}})
+		if _, err := m.Apply(1, data); err != nil {
 			f.Fatal(err)
 		}
 	}
@@ -366,9 +340,9 @@ func FuzzReadSnapshot(f *testing.F) {
 	write(store.Op{Kind: store.OpTouch, Key: []byte("k")}, Session{ClientID: [16]byte{2}, Born: 9, Request: 1})
 	seed()
 	f.Fuzz(func(t *testing.T, data []byte) {
-		m := newShardMachine(1, &manualClock{})
+		m := New(1, 0)
 		err := error(nil)
-		if _, err = m.restore(bytes.NewReader(data)); err != nil && !errors.Is(err, ErrBadSnapshot) {
+		if _, err = m.Restore(bytes.NewReader(data)); err != nil && !errors.Is(err, ErrBadSnapshot) {
 			t.Fatalf("untyped error: %v", err)
 		}
 		if err != nil {
@@ -377,13 +351,61 @@ func FuzzReadSnapshot(f *testing.F) {
 		// What was taken can be lived with: writes go on, and another snapshot can be read.
 		checkTable(t, m.sessions)
 		for request := range uint64(3) {
-			data := new(entryEncoder).encodeWrites(m.store.Load().Time(), []*Write{{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")},
+			data := encodeOps(new(Encoder), m.store.Load().Time(), []*SessionOp{{Op: store.Op{Kind: store.OpTouch, Key: []byte("k")},
 				Session: Session{ClientID: [16]byte{1}, Born: 8, Request: request + 3, Lowest: 3}}})
-			if _, err := m.apply(1, data); err != nil {
+			if _, err := m.Apply(1, data); err != nil {
 				t.Fatal(err)
 			}
 		}
 		checkTable(t, m.sessions)
 		newRestored(t, tableOf(t, m))
 	})
+}
+
+// chunks reads in pieces of so many bytes, so that items end anywhere in what is at hand.
+type chunks struct {
+	from io.Reader
+	size int
+}
+
+func (c chunks) Read(p []byte) (int, error) { return c.from.Read(p[:min(len(p), c.size)]) }
+
+// A snapshot is read alike however its bytes come: field by field, or items at once.
+func TestSnapshotInPieces(t *testing.T) {
+	m := New(1, 0)
+	s := m.Store()
+	for slot := range uint16(store.SlotCount) {
+		s.Own(slot)
+	}
+	for i := range 2000 {
+		key := fmt.Appendf(nil, "{%d}%d", i%20, i)
+		op := store.Op{Kind: store.OpSet, Key: key, Value: bytes.Repeat([]byte{byte(i)}, i%300)}
+		switch {
+		case i < 20:
+			op.TTL = 1000
+		case i%5 == 0:
+			op.Kind, op.Lease = store.OpAttach, fmt.Appendf(nil, "{%d}%d", i%20, i%20)
+		case i%7 == 0:
+			op.TTL = int64(i)
+		case i%97 == 0:
+			op.Value = bytes.Repeat([]byte{byte(i)}, 20_000+i) // not in the store's arena, and smaller than the reader's buffer
+		case i%401 == 0:
+			op.Value = make([]byte, 2*snapshotBufferBytes)
+		}
+		if r := s.Apply(uint16(shard.SlotOf(key)), &op); r.Status != store.StatusOK {
+			t.Fatal(r.Status)
+		}
+	}
+	whole := tableOf(t, m)
+	for name, source := range map[string]io.Reader{
+		"at once": bytes.NewReader(whole), "by the byte": iotest.OneByteReader(bytes.NewReader(whole)),
+		"by 100": chunks{bytes.NewReader(whole), 100}, "by 5000": chunks{bytes.NewReader(whole), 5000},
+	} {
+		restored := New(1, 0)
+		if _, err := restored.Restore(source); err != nil {
+			t.Errorf("%s: %v", name, err)
+		} else if restored.Store().Stats() != s.Stats() || !bytes.Equal(tableOf(t, restored), whole) {
+			t.Errorf("%s: another state", name)
+		}
+	}
 }

@@ -1,0 +1,269 @@
+package raftfsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Machine is the replicated state of one shard: its store, its sessions and the offset of its time.
+//
+// Apply, Freeze and Restore run on one goroutine. Store, Offset, History and Reached may be called from any.
+type Machine struct {
+	shard shard.ID
+	// replica is used by known-bad builds alone: see knownbad.ApplyOrder and knownbad.MemoryBit.
+	replica shard.ReplicaID
+	// store is behind a pointer because Restore builds another aside and swaps it in.
+	store    atomic.Pointer[store.Store]
+	offset   atomic.Pointer[store.Time]
+	reached  atomic.Uint64
+	history  *store.History
+	sessions *sessionTable
+	// found are the sessions of the entry that is being applied, by their rows in it.
+	found []foundSession
+}
+
+// foundSession is the session of an entry's row, as found in the table.
+type foundSession struct {
+	session *session // nil: none, or not looked for yet
+	refused refusal
+	// evictions is the table's count when it was found: after another one it may be gone.
+	evictions uint64
+	looked    bool
+}
+
+// formatLimits are what a replica applies whatever its node's configuration says: replicas with different
+// limits would come to differ. The limits that users set are checked before an op is proposed, and for what
+// only applying can tell (the length after an append) the leader stamps its limit into the op.
+var formatLimits = store.MaxLimits()
+
+// New returns the empty machine of a shard's replica.
+func New(id shard.ID, replica shard.ReplicaID) *Machine {
+	m := &Machine{shard: id, replica: replica}
+	m.swap(store.New(formatLimits), newSessionTable(formatBounds))
+	return m
+}
+
+// KeepHistory starts a history of the latest changes, of at most so many bytes. Call it before anything is applied.
+func (m *Machine) KeepHistory(bytes int) {
+	m.history = store.NewHistory(bytes)
+	m.swap(m.store.Load(), m.sessions)
+}
+
+// Store returns the current store. Restore replaces it.
+func (m *Machine) Store() *store.Store { return m.store.Load() }
+
+// Offset is the wall clock minus shard time, as the last clock entry gave it; nil: there was none yet.
+func (m *Machine) Offset() *store.Time { return m.offset.Load() }
+
+// History returns the latest changes, for watches; nil: none are kept. It outlives restores.
+func (m *Machine) History() *store.History { return m.history }
+
+// Reached is the highest index whose effects a reader may see, counting the entry that is being applied.
+func (m *Machine) Reached() uint64 { return m.reached.Load() }
+
+func (m *Machine) swap(s *store.Store, sessions *sessionTable) {
+	if m.history != nil {
+		s.KeepHistory(m.history)
+	}
+	if old := m.store.Swap(s); old != nil && old != s {
+		old.BreakRanges() // their readers would hold on to all of its memory
+	}
+	m.sessions = sessions
+}
+
+// entries are used again by all machines, for the sake of their lists of operations.
+var entries = sync.Pool{New: func() any { return new(Entry) }}
+
+// release gives an entry back. It lets go of the log's bytes, which keys and values are.
+func (ent *Entry) release() {
+	clear(ent.Ops)
+	*ent = Entry{Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
+	entries.Put(ent)
+}
+
+// Results is the response to an entry of ops.
+type Results struct {
+	// All has one for each, in order.
+	All []store.Result
+	// refused says which of them were not applied, and have no result; nil: all were.
+	refused []refusal
+	// now is shard time at the entry.
+	now store.Time
+}
+
+func (r *Results) refuse(i int, why refusal) {
+	if r.refused == nil {
+		r.refused = make([]refusal, len(r.All))
+	}
+	r.refused[i] = why
+}
+
+// Err is why an op was not applied; nil: it was.
+func (r *Results) Err(i int, attempt uint32) error {
+	if r.refused == nil {
+		return nil
+	}
+	return r.refused[i].err(r.now, attempt)
+}
+
+// Reaped is the response to a reap entry: the number of keys removed.
+type Reaped int
+
+// Mark is the response to a mark: the caller should audit the slots [From, To) before it applies anything else.
+type Mark struct{ From, To uint16 }
+
+// Apply applies the entry at an index. The response is Results, Reaped, Mark or nil, by the entry's kind. An error
+// wraps ErrUnknownEntry, and the replica must stop.
+func (m *Machine) Apply(index uint64, data []byte) (any, error) {
+	ent := entries.Get().(*Entry)
+	defer ent.release()
+	if err := ent.decode(data); err != nil {
+		return nil, err
+	}
+	m.reached.Store(index)
+	s := m.store.Load()
+	s.SetTime(ent.Time)
+	response, err := m.applyEntry(s, ent)
+	if m.history != nil {
+		m.history.Publish()
+	}
+	m.sessions.age(s.Time())
+	m.sessions.trim(s.Time())
+	return response, err
+}
+
+func (m *Machine) applyEntry(s *store.Store, ent *Entry) (any, error) {
+	switch ent.Kind {
+	case KindOps:
+		return m.applyOps(s, ent)
+	case KindOwn:
+		// Every leader that finds its shard without slots proposes this; only the first counts.
+		if len(s.OwnedSlots()) == 0 {
+			for _, r := range ent.Ranges {
+				for slot := r.From; slot < r.To; slot++ {
+					s.Own(slot)
+				}
+			}
+		}
+		return nil, nil
+	case KindTick:
+		return nil, nil
+	case KindClock:
+		m.offset.Store(new(ent.Offset))
+		return nil, nil
+	case KindReap:
+		if ent.isMark() {
+			return Mark{From: ent.Slot, To: uint16(min(max(ent.Cutoff, 0), store.SlotCount))}, nil
+		}
+		return Reaped(s.Reap(ent.Slot, ent.Cutoff, ent.Limit)), nil
+	}
+	return nil, fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
+}
+
+func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
+	if knownbad.ApplyOrder && m.replica%2 == 1 {
+		slices.Reverse(ent.Ops)
+	}
+	m.found = append(m.found[:0], make([]foundSession, len(ent.Sessions))...)
+	r := Results{All: make([]store.Result, len(ent.Ops)), now: s.Time()}
+	var places [store.WarmMax]store.Place
+	for i := range ent.Ops {
+		if i%store.WarmMax == 0 {
+			warm(s, ent.Ops[i:], &places)
+		}
+		op := &ent.Ops[i]
+		if err := op.Op.Validate(); errors.Is(err, store.ErrOpUnknown) {
+			return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
+		}
+		slot := places[i%store.WarmMax].Slot
+		if op.row == noRow || knownbad.RetryTable {
+			m.applyOp(s, slot, &op.Op, &r.All[i])
+			continue
+		}
+		if why := m.applyOnce(s, ent, op, slot, &r.All[i]); why != notRefused {
+			r.refuse(i, why)
+		}
+	}
+	if knownbad.ApplyOrder && m.replica%2 == 1 {
+		slices.Reverse(r.All)
+	}
+	return r, nil
+}
+
+func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *store.Result) {
+	if op.Batch != nil {
+		if _, _, crosses := CrossSlot(op.Batch); crosses { // a server has refused it before
+			result.Status = store.StatusInvalid
+			return
+		}
+	}
+	s.ApplyInto(result, slot, op)
+	m.flipBit(s, op.Key)
+}
+
+// CrossSlot names two keys of a batch that are not of one slot, if there are any. Such a batch is invalid: a slot may move to
+// another shard, and a batch must not be torn by that.
+func CrossSlot(b *store.Batch) (first, other []byte, crosses bool) {
+	first = b.FirstKey()
+	slot := shard.SlotOf(first)
+	b.Keys(func(key []byte) bool {
+		if crosses = shard.SlotOf(key) != slot; crosses {
+			other = key
+		}
+		return !crosses
+	})
+	return first, other, crosses
+}
+
+// warm finds the slots of the next operations, and lets the store get ready for them.
+func warm(s *store.Store, ops []SessionOp, places *[store.WarmMax]store.Place) {
+	ops = ops[:min(len(ops), store.WarmMax)]
+	for i := range ops {
+		key := ops[i].Op.Key
+		places[i] = store.Place{Slot: uint16(shard.SlotOf(key)), Key: key}
+	}
+	if len(ops) > 1 {
+		s.WarmForWrites(places[:len(ops)])
+	}
+}
+
+// applyOnce applies a write of a session, unless that was done before.
+func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint16, result *store.Result) refusal {
+	t := m.sessions
+	f := &m.found[op.row]
+	row := &ent.Sessions[op.row]
+	switch {
+	case !f.looked:
+		f.session, f.refused = t.use(row.sessionName, row.lowest, s.Time())
+		f.evictions, f.looked = t.evictions, true
+	case f.session != nil && f.evictions != t.evictions && !t.has(f.session):
+		f.session, f.refused = nil, refusedUnknown
+	}
+	if f.session == nil {
+		return f.refused
+	}
+	known, at, why := t.lookUp(f.session, op.Session.Request)
+	switch {
+	case why != notRefused:
+		return why
+	case known != nil:
+		if *result = f.session.result(known); !answers(result, &op.Op) {
+			*result = store.Result{Status: store.StatusInvalid}
+		}
+		return notRefused
+	}
+	m.applyOp(s, slot, &op.Op, result)
+	// A slot that is another shard's was not asked: the write goes on to that one.
+	if result.Status != store.StatusNotOwned {
+		t.keep(f.session, at, op.Session.Request, slot, result)
+		f.evictions = t.evictions // it may have made others go, not this one
+	}
+	return notRefused
+}
