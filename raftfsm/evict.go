@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -188,14 +189,14 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	} else {
 		victims = from.Coldest(max(evictSamples*limit, 64), limit)
 	}
-	ent := Entry{Kind: KindOps}
+	ent := shardstate.Entry{Kind: shardstate.KindOps}
 	for size, i := 0, 0; i < len(victims); i++ {
 		v := &victims[i]
 		op := store.Op{Kind: store.OpDelete, Key: v.Key, Condition: store.CondAlone, IfVersion: v.Version}
-		if size += EncodedSize(&op); i > 0 && size > s.host.cfg.Proposer.EntryBytesMax {
+		if size += shardstate.EncodedSize(&op); i > 0 && size > s.host.cfg.Proposer.EntryBytesMax {
 			break
 		}
-		ent.Ops = append(ent.Ops, SessionOp{Op: op})
+		ent.Ops = append(ent.Ops, shardstate.SessionOp{Op: op})
 	}
 	if len(ent.Ops) == 0 {
 		return 0, 0
@@ -204,7 +205,7 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	if err != nil {
 		return 0, 0
 	}
-	for i, r := range response.(Results).All {
+	for i, r := range response.(shardstate.Results).All {
 		if r.Status == store.StatusOK {
 			freed += int64(victims[i].Bytes)
 			keys++

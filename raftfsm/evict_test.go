@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -25,7 +26,7 @@ func newEvictionTest(t *testing.T, policy Eviction) (c *memberTest, lead *testNo
 func (c *memberTest) setEviction(policy Eviction) {
 	c.t.Helper()
 	if err := c.change(func(s *ClusterState) (*ClusterState, error) {
-		return s.With(&MetaEntry{Kind: KindEviction, Eviction: policy})
+		return s.With(&metastate.Entry{Kind: metastate.KindEviction, Eviction: policy})
 	}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -316,12 +317,12 @@ func TestExpiredKeysGoFirst(t *testing.T) {
 
 func TestParseEviction(t *testing.T) {
 	for _, want := range []Eviction{EvictNone, EvictLRU, EvictTTL} {
-		if got, err := ParseEviction(want.String()); got != want || err != nil {
+		if got, err := metastate.ParseEviction(want.String()); got != want || err != nil {
 			t.Errorf("%s: %s, %v", want, got, err)
 		}
 	}
 	for _, name := range []string{"", "random"} {
-		if _, err := ParseEviction(name); err == nil {
+		if _, err := metastate.ParseEviction(name); err == nil {
 			t.Errorf("%q, a policy that there is none of, was taken", name)
 		}
 	}

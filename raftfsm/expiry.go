@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -133,7 +134,7 @@ func (l *life) reapDue(ctx context.Context, m *shardMachine, slots, limit int) (
 
 // reap removes at most limit keys of a slot that have expired by then.
 func (l *life) reap(ctx context.Context, slot uint16, by store.Time, limit int) reaped {
-	response, err := l.proposer.entry(ctx, &Entry{Kind: KindReap, Slot: slot, Cutoff: by, Limit: limit})
+	response, err := l.proposer.entry(ctx, &shardstate.Entry{Kind: shardstate.KindReap, Slot: slot, Cutoff: by, Limit: limit})
 	if err != nil {
 		return reaped{}
 	}

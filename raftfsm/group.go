@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -87,7 +88,7 @@ func (g *Group) prepare(ctx context.Context, l *life, lead *leadTerm) error {
 	if len(g.spec.Ranges) == 0 || len(m.Store().OwnedSlots()) > 0 {
 		return nil
 	}
-	_, err := l.proposer.entry(ctx, &Entry{Kind: KindOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
+	_, err := l.proposer.entry(ctx, &shardstate.Entry{Kind: shardstate.KindOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
 	return err
 }
 
@@ -398,7 +399,7 @@ func (r *Read) logExpiry() (own bool, err error) {
 	}
 	l, done := r.life, make(chan struct{})
 	if l.expiring.CompareAndSwap(nil, &done) {
-		_, err := l.proposer.entry(r.ctx, &Entry{Kind: KindTick})
+		_, err := l.proposer.entry(r.ctx, &shardstate.Entry{Kind: shardstate.KindTick})
 		l.expiring.Store(nil)
 		close(done)
 		if err != nil {

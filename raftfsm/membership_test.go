@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -104,7 +105,7 @@ func (c *memberTest) Standing(_ context.Context, group shard.ID, m Member) (Stan
 // Promoted implements Cluster.
 func (c *memberTest) Promoted(_ context.Context, group shard.ID, id shard.ReplicaID) error {
 	return c.change(func(s *ClusterState) (*ClusterState, error) {
-		return s.With(&MetaEntry{Kind: KindPromoted, Group: group, Replica: id})
+		return s.With(&metastate.Entry{Kind: metastate.KindPromoted, Group: group, Replica: id})
 	})
 }
 
@@ -123,7 +124,7 @@ func (c *memberTest) replace(node shard.NodeID) shard.ReplicaID {
 	c.t.Helper()
 	old, _ := c.State().MemberOn(1, node)
 	if err := c.change(func(s *ClusterState) (*ClusterState, error) {
-		return s.With(&MetaEntry{Kind: KindReplace, Group: 1, Replica: old.Replica})
+		return s.With(&metastate.Entry{Kind: metastate.KindReplace, Group: 1, Replica: old.Replica})
 	}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -581,7 +582,7 @@ func TestTooFewToReplace(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 		old, _ := c.State().MemberOn(1, "n1")
-		_, err := c.State().With(&MetaEntry{Kind: KindReplace, Group: 1, Replica: old.Replica})
+		_, err := c.State().With(&metastate.Entry{Kind: metastate.KindReplace, Group: 1, Replica: old.Replica})
 		if !errors.Is(err, ErrLastVoter) {
 			t.Errorf("the last voter: %v", err)
 		}

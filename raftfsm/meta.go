@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -35,9 +36,9 @@ func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 }
 
 // metaMachine adapts the cluster's state machine to machine.
-type metaMachine struct{ *MetaMachine }
+type metaMachine struct{ *metastate.Machine }
 
-func newMetaMachine(changed func()) *metaMachine { return &metaMachine{NewMetaMachine(changed)} }
+func newMetaMachine(changed func()) *metaMachine { return &metaMachine{metastate.NewMachine(changed)} }
 
 func (m *metaMachine) freeze(index uint64) (frozen, error) {
 	state := m.State()
@@ -53,7 +54,7 @@ func (m *Meta) plant(ctx context.Context, l *life, _ *leadTerm) error {
 	if m.seed == nil || l.fsm.machine.(*metaMachine).State() != nil {
 		return nil
 	}
-	return m.change(ctx, l, &MetaEntry{Kind: KindInit, State: m.seed})
+	return m.change(ctx, l, &metastate.Entry{Kind: metastate.KindInit, State: m.seed})
 }
 
 // State returns the cluster's state as this replica has applied it; nil before the first entry.
@@ -98,7 +99,7 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 			return state.Map.Epoch(), nil
 		}
 	}
-	state, err := m.commit(ctx, l, &MetaEntry{Kind: KindSetNode, Node: node, Address: address, Incarnation: incarnation})
+	state, err := m.commit(ctx, l, &metastate.Entry{Kind: metastate.KindSetNode, Node: node, Address: address, Incarnation: incarnation})
 	if err != nil {
 		return 0, err
 	}
@@ -109,12 +110,12 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 // says so. Whoever runs the old one must wipe it: see StartJoiner. Whether its group can do without it is the caller's to
 // find out. Leader only. Errors: ErrStaleReplica, ErrLastVoter, and those of writes.
 func (m *Meta) Replace(ctx context.Context, group shard.ID, old shard.ReplicaID) (*ClusterState, error) {
-	return m.lead(ctx, &MetaEntry{Kind: KindReplace, Group: group, Replica: old})
+	return m.lead(ctx, &metastate.Entry{Kind: metastate.KindReplace, Group: group, Replica: old})
 }
 
 // Promoted records that a replica has a vote. It may be repeated. Leader only; errors as those of Replace.
 func (m *Meta) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID) error {
-	_, err := m.lead(ctx, &MetaEntry{Kind: KindPromoted, Group: group, Replica: id})
+	_, err := m.lead(ctx, &metastate.Entry{Kind: metastate.KindPromoted, Group: group, Replica: id})
 	return err
 }
 
@@ -122,13 +123,13 @@ func (m *Meta) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID)
 // returns the state that says so. incarnation is the one in which the node is known: if it is in another by then, nothing
 // is done. Leader only; errors as those of Replace.
 func (m *Meta) Rejoin(ctx context.Context, node shard.NodeID, address string, incarnation uint64) (*ClusterState, error) {
-	return m.lead(ctx, &MetaEntry{Kind: KindRejoin, Node: node, Address: address, Incarnation: incarnation})
+	return m.lead(ctx, &metastate.Entry{Kind: metastate.KindRejoin, Node: node, Address: address, Incarnation: incarnation})
 }
 
 // RaiseLevel raises the cluster's format level, unless it is as high already, and returns the state after it. Whether every node
 // supports the level is the caller's to find out: one that doesn't stops, and can't come back. Leader only; errors as those of Replace.
 func (m *Meta) RaiseLevel(ctx context.Context, level uint32) (*ClusterState, error) {
-	return m.lead(ctx, &MetaEntry{Kind: KindRaise, Level: level})
+	return m.lead(ctx, &metastate.Entry{Kind: metastate.KindRaise, Level: level})
 }
 
 // ErrEvictionLevel: the cluster's format level is below EvictionLevel.
@@ -139,11 +140,11 @@ func (m *Meta) SetEviction(ctx context.Context, policy Eviction) (*ClusterState,
 	if state := m.State(); state != nil && state.FormatLevel < EvictionLevel {
 		return nil, ErrEvictionLevel
 	}
-	return m.lead(ctx, &MetaEntry{Kind: KindEviction, Eviction: policy})
+	return m.lead(ctx, &metastate.Entry{Kind: metastate.KindEviction, Eviction: policy})
 }
 
 // lead replicates a change if this replica leads.
-func (m *Meta) lead(ctx context.Context, ent *MetaEntry) (*ClusterState, error) {
+func (m *Meta) lead(ctx context.Context, ent *metastate.Entry) (*ClusterState, error) {
 	l, err := m.replica.leading()
 	if err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (m *Meta) IsLeader() bool {
 }
 
 // commit replicates a change and returns the state after it, or a later one.
-func (m *Meta) commit(ctx context.Context, l *life, ent *MetaEntry) (*ClusterState, error) {
+func (m *Meta) commit(ctx context.Context, l *life, ent *metastate.Entry) (*ClusterState, error) {
 	if err := m.change(ctx, l, ent); err != nil {
 		return nil, err
 	}
@@ -169,8 +170,8 @@ func (m *Meta) commit(ctx context.Context, l *life, ent *MetaEntry) (*ClusterSta
 }
 
 // change replicates one change of the cluster's state.
-func (m *Meta) change(ctx context.Context, l *life, ent *MetaEntry) error {
-	data, err := EncodeMeta(ent)
+func (m *Meta) change(ctx context.Context, l *life, ent *metastate.Entry) error {
+	data, err := metastate.Encode(ent)
 	if err != nil {
 		return err
 	}

@@ -118,3 +118,15 @@ func TestMetaReplicaReplaced(t *testing.T) {
 func (c metaCluster) Promoted(ctx context.Context, group shard.ID, id shard.ReplicaID) error {
 	return c.on.host.Meta().Promoted(ctx, group, id)
 }
+
+// testState has nodes n1, n2, n3 with meta replicas 1, 2, 3, and three shards on all of them: replicas 4 to 12.
+func testState(t testing.TB) *ClusterState {
+	t.Helper()
+	nodes := []shard.Node{{ID: "n1", Address: "n1:1", Incarnation: 5}, {ID: "n2", Address: "n2:1", Incarnation: 6}, {ID: "n3", Address: "n3:1", Incarnation: 7}}
+	m, err := shard.Initial(nodes, 3, 3, 4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &ClusterState{ClusterID: "c", FormatLevel: 1, Map: m, NextReplica: 13,
+		Meta: []Member{{"n1", 1, true}, {"n2", 2, true}, {"n3", 3, true}}}
+}

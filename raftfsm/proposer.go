@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -69,7 +70,7 @@ type proposal struct {
 // loneEntry is an entry of its own: own, tick, reap, or one that is another machine's and encoded already. It is
 // answered exactly once.
 type loneEntry struct {
-	entry   *Entry
+	entry   *shardstate.Entry
 	encoded []byte
 	// done has room for the answer.
 	done chan loneAnswer
@@ -123,9 +124,9 @@ func (w *Write) fail(err error) {
 // size is what a proposal takes of the queue.
 func (pr proposal) size() int64 {
 	if pr.write != nil {
-		return int64(EncodedSize(&pr.write.Op))
+		return int64(shardstate.EncodedSize(&pr.write.Op))
 	}
-	return int64(OpOverhead + len(pr.alone.encoded))
+	return int64(shardstate.OpOverhead + len(pr.alone.encoded))
 }
 
 func newProposer(cfg ProposerConfig, apply func([]byte, time.Duration) raft.ApplyFuture, now func() store.Time,
@@ -240,7 +241,7 @@ func (p *proposer) write(ctx context.Context, w *Write) (store.Result, error) {
 }
 
 // entry proposes an entry that stands alone, and returns the machine's response.
-func (p *proposer) entry(ctx context.Context, ent *Entry) (any, error) {
+func (p *proposer) entry(ctx context.Context, ent *shardstate.Entry) (any, error) {
 	return p.lone(ctx, &loneEntry{entry: ent, done: make(chan loneAnswer, 1)})
 }
 
@@ -280,7 +281,7 @@ func (p *proposer) lone(ctx context.Context, l *loneEntry) (any, error) {
 // pack is the first goroutine: queue → entries → raft.
 func (p *proposer) pack() {
 	defer close(p.inFlight)
-	encoder := new(Encoder)
+	encoder := new(shardstate.Encoder)
 	for p.await() {
 		f := flights.Get().(*flight)
 		if p.gather(f); f.empty() {
@@ -368,7 +369,7 @@ func (p *proposer) gather(f *flight) {
 }
 
 // launch stamps and encodes an entry and hands it to raft, waiting for a place in flight.
-func (p *proposer) launch(encoder *Encoder, f *flight) {
+func (p *proposer) launch(encoder *shardstate.Encoder, f *flight) {
 	p.launching <- struct{}{}
 	data, err := p.encode(encoder, f)
 	if err != nil {
@@ -384,7 +385,7 @@ func (p *proposer) launch(encoder *Encoder, f *flight) {
 }
 
 // encode returns the entry's bytes, which are raft's from then on.
-func (p *proposer) encode(encoder *Encoder, f *flight) ([]byte, error) {
+func (p *proposer) encode(encoder *shardstate.Encoder, f *flight) ([]byte, error) {
 	if f.alone != nil && f.alone.entry == nil {
 		return f.alone.encoded, nil
 	}
@@ -426,7 +427,7 @@ func (f *flight) deliver(response any) {
 		f.alone.done <- loneAnswer{response: response}
 		return
 	}
-	r := response.(Results)
+	r := response.(shardstate.Results)
 	for i, w := range f.writes {
 		w.Result, w.Err = r.All[i], r.Err(i, w.Session.Attempt)
 	}

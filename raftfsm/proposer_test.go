@@ -13,12 +13,13 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/store"
 )
 
 // scriptedFuture is raft's answer to one entry, given by the test.
 type scriptedFuture struct {
-	entry    *Entry
+	entry    *shardstate.Entry
 	done     chan struct{}
 	err      error
 	response any
@@ -30,7 +31,7 @@ func (f *scriptedFuture) Index() uint64 { return 0 }
 
 // commit answers as a machine would that gives every op the version of its place in the entry.
 func (f *scriptedFuture) commit() {
-	if f.entry.Kind != KindOps {
+	if f.entry.Kind != shardstate.KindOps {
 		close(f.done)
 		return
 	}
@@ -38,7 +39,7 @@ func (f *scriptedFuture) commit() {
 	for i := range results {
 		results[i] = store.Result{Status: store.StatusOK, Version: store.Version(i + 1)}
 	}
-	f.response = Results{All: results}
+	f.response = shardstate.Results{All: results}
 	close(f.done)
 }
 
@@ -51,7 +52,7 @@ func scriptedProposer(t *testing.T, cfg ProposerConfig) (*proposer, <-chan *scri
 	}
 	futures := make(chan *scriptedFuture, 1000)
 	apply := func(data []byte, _ time.Duration) raft.ApplyFuture {
-		ent, err := Decode(data)
+		ent, err := shardstate.Decode(data)
 		if err != nil {
 			t.Error(err)
 		}
@@ -120,7 +121,7 @@ func TestProposerPacksWhatWaits(t *testing.T) {
 
 func TestProposerCapsEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, futures := scriptedProposer(t, ProposerConfig{InFlightMax: 1, EntryOpsMax: 8, EntryBytesMax: 3 * (OpOverhead + 2)})
+		p, futures := scriptedProposer(t, ProposerConfig{InFlightMax: 1, EntryOpsMax: 8, EntryBytesMax: 3 * (shardstate.OpOverhead + 2)})
 		var all []<-chan written
 		for i := range 40 {
 			all = append(all, writeAsync(context.Background(), p, setOp(string(rune('a'+i%26)))))
@@ -162,21 +163,21 @@ func TestProposerKeepsLoneEntriesApart(t *testing.T) {
 		}
 		order := []func(){
 			func() { p.write(context.Background(), setOp("a")) },
-			func() { p.entry(context.Background(), &Entry{Kind: KindTick}) },
+			func() { p.entry(context.Background(), &shardstate.Entry{Kind: shardstate.KindTick}) },
 			func() { p.write(context.Background(), setOp("b")) },
 		}
 		for _, f := range order {
 			done.Go(f)
 			synctest.Wait()
 		}
-		var kinds []Kind
+		var kinds []shardstate.Kind
 		for range 6 {
 			f := <-futures
 			kinds = append(kinds, f.entry.Kind)
 			f.commit()
 		}
 		done.Wait()
-		want := []Kind{KindOps, KindOps, KindOps, KindOps, KindTick, KindOps}
+		want := []shardstate.Kind{shardstate.KindOps, shardstate.KindOps, shardstate.KindOps, shardstate.KindOps, shardstate.KindTick, shardstate.KindOps}
 		if fmt.Sprint(kinds) != fmt.Sprint(want) {
 			t.Errorf("entries of kinds %v, want %v", kinds, want)
 		}
@@ -427,7 +428,7 @@ func TestSubmittedWritesExpire(t *testing.T) {
 func TestSubmitStopsAtAFullQueue(t *testing.T) {
 	for name, cfg := range map[string]ProposerConfig{
 		"count": {InFlightMax: 1, EntryOpsMax: 1, QueueOpsMax: 4},
-		"bytes": {InFlightMax: 1, EntryOpsMax: 1, QueueBytesMax: 4*(OpOverhead+2) + 1},
+		"bytes": {InFlightMax: 1, EntryOpsMax: 1, QueueBytesMax: 4*(shardstate.OpOverhead+2) + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -5,13 +5,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
 // shardMachine is a shard's state machine, with what a replica keeps beside it and does not replicate.
 type shardMachine struct {
-	*Machine
+	*shardstate.Machine
 	clock Clock
 	// pace is the time of the last entry applied, and when that was.
 	pace atomic.Pointer[pace]
@@ -21,7 +22,7 @@ type shardMachine struct {
 }
 
 func newShardMachine(id shard.ID, replica shard.ReplicaID, clock Clock, auditor *auditor) *shardMachine {
-	m := &shardMachine{Machine: New(id, replica), clock: clock, auditor: auditor}
+	m := &shardMachine{Machine: shardstate.New(id, replica), clock: clock, auditor: auditor}
 	m.keepPace()
 	return m
 }
@@ -32,9 +33,9 @@ func (m *shardMachine) Apply(index uint64, data []byte) (any, error) {
 	response, err := m.Machine.Apply(index, data)
 	ended := m.keepPace()
 	switch r := response.(type) {
-	case Reaped:
+	case shardstate.Reaped:
 		return reaped{keys: int(r), took: ended - began}, nil
-	case Mark:
+	case shardstate.Mark:
 		m.mark(index, r.From, r.To)
 		return index, nil
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -92,7 +93,7 @@ func (m *shardMachine) timeAt(now store.Time, wall wallTime) (t shardTime, known
 }
 
 func (l *life) commitTime(ctx context.Context, t shardTime) error {
-	_, err := l.proposer.entry(ctx, &Entry{Kind: KindClock, Time: t.now, Offset: t.offset})
+	_, err := l.proposer.entry(ctx, &shardstate.Entry{Kind: shardstate.KindClock, Time: t.now, Offset: t.offset})
 	return err
 }
 

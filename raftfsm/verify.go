@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -174,7 +175,7 @@ func (r *round) compare(ctx context.Context, from, to uint16) (*Verification, er
 	if err != nil {
 		return nil, err
 	}
-	response, err := r.life.proposer.entry(ctx, MarkEntry(from, to))
+	response, err := r.life.proposer.entry(ctx, shardstate.MarkEntry(from, to))
 	if err != nil {
 		return nil, err
 	}

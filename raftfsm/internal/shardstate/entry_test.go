@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -206,12 +207,12 @@ func TestDecodeEntryRefuses(t *testing.T) {
 		"empty range":             {0x94, 0x01, 0x02, 0x01, 0x91, 0x92, 0x05, 0x05},
 	}
 	for name, data := range cases {
-		if _, err := Decode(data); !errors.Is(err, ErrUnknownEntry) {
-			t.Errorf("%s: %v, want ErrUnknownEntry", name, err)
+		if _, err := Decode(data); !errors.Is(err, codec.ErrUnknownEntry) {
+			t.Errorf("%s: %v, want codec.ErrUnknownEntry", name, err)
 		}
 	}
 	for n := range len(tick) {
-		if _, err := Decode(tick[:n]); !errors.Is(err, ErrUnknownEntry) {
+		if _, err := Decode(tick[:n]); !errors.Is(err, codec.ErrUnknownEntry) {
 			t.Errorf("cut at %d: %v", n, err)
 		}
 	}
@@ -258,7 +259,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		ent, err := Decode(data)
 		if err != nil {
-			if !errors.Is(err, ErrUnknownEntry) {
+			if !errors.Is(err, codec.ErrUnknownEntry) {
 				t.Fatalf("untyped error: %v", err)
 			}
 			return

@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"errors"
@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -120,7 +121,7 @@ type Reaped int
 type Mark struct{ From, To uint16 }
 
 // Apply applies the entry at an index. The response is Results, Reaped, Mark or nil, by the entry's kind. An error
-// wraps ErrUnknownEntry, and the replica must stop.
+// wraps codec.ErrUnknownEntry, and the replica must stop.
 func (m *Machine) Apply(index uint64, data []byte) (any, error) {
 	ent := entries.Get().(*Entry)
 	defer ent.release()
@@ -164,7 +165,7 @@ func (m *Machine) applyEntry(s *store.Store, ent *Entry) (any, error) {
 		}
 		return Reaped(s.Reap(ent.Slot, ent.Cutoff, ent.Limit)), nil
 	}
-	return nil, fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
+	return nil, fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
 }
 
 func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
@@ -180,7 +181,7 @@ func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
 		}
 		op := &ent.Ops[i]
 		if err := op.Op.Validate(); errors.Is(err, store.ErrOpUnknown) {
-			return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
+			return nil, fmt.Errorf("%w: %w", codec.ErrUnknownEntry, err)
 		}
 		slot := places[i%store.WarmMax].Slot
 		if op.row == noRow || knownbad.RetryTable {

@@ -1,6 +1,6 @@
 //go:build !knownbad
 
-package raftfsm
+package shardstate
 
 import "github.com/ostraka-db/ostraka/store"
 

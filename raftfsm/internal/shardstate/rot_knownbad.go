@@ -1,6 +1,6 @@
 //go:build knownbad
 
-package raftfsm
+package shardstate
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -53,7 +54,7 @@ func (f *frozenSessions) format() uint64 {
 	return snapshotOnce
 }
 
-func (f *frozenSessions) write(w *Writer) {
+func (f *frozenSessions) write(w *codec.Writer) {
 	w.Array(sessionsFields)
 	w.Uint(tagSessions)
 	w.Int(int64(f.horizon))

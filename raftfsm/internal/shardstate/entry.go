@@ -1,10 +1,11 @@
-package raftfsm
+package shardstate
 
 import (
 	"bytes"
 	"fmt"
 	"slices"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -194,24 +195,24 @@ func (e *Encoder) Encode(ent *Entry) ([]byte, error) {
 		return e.EncodeOps(ent.Time), nil
 	case KindOwn:
 		e.begin(entryPlain, ent.Kind, ent.Time, 1)
-		e.buf = AppendArray(e.buf, len(ent.Ranges))
+		e.buf = codec.AppendArray(e.buf, len(ent.Ranges))
 		for _, r := range ent.Ranges {
-			e.buf = AppendArray(e.buf, 2)
-			e.buf = AppendUint(e.buf, uint64(r.From))
-			e.buf = AppendUint(e.buf, uint64(r.To))
+			e.buf = codec.AppendArray(e.buf, 2)
+			e.buf = codec.AppendUint(e.buf, uint64(r.From))
+			e.buf = codec.AppendUint(e.buf, uint64(r.To))
 		}
 	case KindTick:
 		e.begin(entryPlain, ent.Kind, ent.Time, 0)
 	case KindReap:
 		e.begin(entryPlain, ent.Kind, ent.Time, 3)
-		e.buf = AppendUint(e.buf, uint64(ent.Slot))
-		e.buf = AppendInt(e.buf, int64(ent.Cutoff))
-		e.buf = AppendInt(e.buf, int64(ent.Limit))
+		e.buf = codec.AppendUint(e.buf, uint64(ent.Slot))
+		e.buf = codec.AppendInt(e.buf, int64(ent.Cutoff))
+		e.buf = codec.AppendInt(e.buf, int64(ent.Limit))
 	case KindClock:
 		e.begin(entryWall, ent.Kind, ent.Time, 1)
-		e.buf = AppendInt(e.buf, int64(ent.Offset))
+		e.buf = codec.AppendInt(e.buf, int64(ent.Offset))
 	default:
-		return nil, fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
+		return nil, fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
 	}
 	return e.done(), nil
 }
@@ -247,10 +248,10 @@ func (e *Encoder) EncodeOps(at store.Time) []byte {
 }
 
 func (e *Encoder) begin(format uint64, kind Kind, at store.Time, payload int) {
-	e.buf = AppendArray(e.buf[:0], 3+payload)
-	e.buf = AppendUint(e.buf, format)
-	e.buf = AppendUint(e.buf, uint64(kind))
-	e.buf = AppendInt(e.buf, int64(at))
+	e.buf = codec.AppendArray(e.buf[:0], 3+payload)
+	e.buf = codec.AppendUint(e.buf, format)
+	e.buf = codec.AppendUint(e.buf, uint64(kind))
+	e.buf = codec.AppendInt(e.buf, int64(at))
 }
 
 // sessionsFew is how many sessions are looked through one by one.
@@ -296,26 +297,26 @@ func (e *Encoder) headOps(at store.Time, ops int) {
 			format = entryFull
 		}
 		e.begin(format, KindOps, at, 2)
-		e.buf = AppendArray(e.buf, len(e.sessions))
+		e.buf = codec.AppendArray(e.buf, len(e.sessions))
 		for i := range e.sessions {
 			s := &e.sessions[i]
-			e.buf = AppendArray(e.buf, sessionRowFields)
-			e.buf = AppendBytes(e.buf, s.client[:])
-			e.buf = AppendInt(e.buf, int64(at-s.born))
-			e.buf = AppendUint(e.buf, s.lowest)
+			e.buf = codec.AppendArray(e.buf, sessionRowFields)
+			e.buf = codec.AppendBytes(e.buf, s.client[:])
+			e.buf = codec.AppendInt(e.buf, int64(at-s.born))
+			e.buf = codec.AppendUint(e.buf, s.lowest)
 		}
 	}
-	e.buf = AppendArray(e.buf, ops)
+	e.buf = codec.AppendArray(e.buf, ops)
 }
 
 // appendOnceOp appends an op of format 2.
 func appendOnceOp(b []byte, op *store.Op, session *Session, row int32) []byte {
-	b = AppendArray(b, onceFields)
-	b = AppendUint(b, uint64(op.Kind))
-	b = AppendUint(b, opFlags(op))
-	b = AppendUint(b, uint64(row+1))
-	b = AppendUint(b, session.Request)
-	b = AppendUint(b, uint64(session.Attempt))
+	b = codec.AppendArray(b, onceFields)
+	b = codec.AppendUint(b, uint64(op.Kind))
+	b = codec.AppendUint(b, opFlags(op))
+	b = codec.AppendUint(b, uint64(row+1))
+	b = codec.AppendUint(b, session.Request)
+	b = codec.AppendUint(b, uint64(session.Attempt))
 	return appendOpRest(b, op)
 }
 
@@ -332,36 +333,36 @@ func opFlags(op *store.Op) uint64 {
 
 // appendOp appends an op of format 1.
 func appendOp(b []byte, op *store.Op, session *Session) []byte {
-	b = AppendArray(b, opFields)
-	b = AppendUint(b, uint64(op.Kind))
-	b = AppendUint(b, opFlags(op))
+	b = codec.AppendArray(b, opFields)
+	b = codec.AppendUint(b, uint64(op.Kind))
+	b = codec.AppendUint(b, opFlags(op))
 	if session.ClientID == ([16]byte{}) {
-		b = AppendBytes(b, nil)
+		b = codec.AppendBytes(b, nil)
 	} else {
-		b = AppendBytes(b, session.ClientID[:])
+		b = codec.AppendBytes(b, session.ClientID[:])
 	}
-	b = AppendUint(b, session.Request)
-	b = AppendUint(b, session.Lowest)
-	b = AppendUint(b, uint64(session.Attempt))
+	b = codec.AppendUint(b, session.Request)
+	b = codec.AppendUint(b, session.Lowest)
+	b = codec.AppendUint(b, uint64(session.Attempt))
 	return appendOpRest(b, op)
 }
 
 // appendOpRest appends what both formats end with.
 func appendOpRest(b []byte, op *store.Op) []byte {
-	b = AppendBytes(b, op.Key)
-	b = AppendBytes(b, op.Value)
+	b = codec.AppendBytes(b, op.Key)
+	b = codec.AppendBytes(b, op.Value)
 	if op.Kind == store.OpAttach {
-		b = AppendBytes(b, op.Lease)
+		b = codec.AppendBytes(b, op.Lease)
 	} else {
-		b = AppendBytes(b, op.Old)
+		b = codec.AppendBytes(b, op.Old)
 	}
-	b = AppendInt(b, op.Delta)
-	b = AppendInt(b, op.TTL)
-	b = AppendUint(b, uint64(op.IfVersion))
-	return AppendUint(b, uint64(op.ValueBytesMax))
+	b = codec.AppendInt(b, op.Delta)
+	b = codec.AppendInt(b, op.TTL)
+	b = codec.AppendUint(b, uint64(op.IfVersion))
+	return codec.AppendUint(b, uint64(op.ValueBytesMax))
 }
 
-// Decode reads one entry. Keys and values are data's own. Anything this build doesn't know is ErrUnknownEntry.
+// Decode reads one entry. Keys and values are data's own. Anything this build doesn't know is codec.ErrUnknownEntry.
 func Decode(data []byte) (*Entry, error) {
 	ent := new(Entry)
 	if err := ent.decode(data); err != nil {
@@ -372,12 +373,12 @@ func Decode(data []byte) (*Entry, error) {
 
 // decode is decodeEntry into an entry whose lists are used again.
 func (ent *Entry) decode(data []byte) error {
-	r := entryReader{Reader{Data: data}}
+	r := entryReader{codec.Reader{Data: data}}
 	fields := r.Array(16)
 	format := r.Uint()
 	*ent = Entry{Kind: Kind(r.UintMax(255)), Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
 	if r.Err == nil && !ent.Kind.hasFormat(format) {
-		return fmt.Errorf("%w: format %d of kind %d, this build reads up to %d", ErrUnknownEntry, format, ent.Kind, entryWall)
+		return fmt.Errorf("%w: format %d of kind %d, this build reads up to %d", codec.ErrUnknownEntry, format, ent.Kind, entryWall)
 	}
 	ent.Time = store.Time(r.Int())
 	want := 3
@@ -417,7 +418,7 @@ func (ent *Entry) decode(data []byte) error {
 		want = 4
 		ent.Offset = store.Time(r.Int())
 	default:
-		return fmt.Errorf("%w: kind %d", ErrUnknownEntry, ent.Kind)
+		return fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
 	}
 	if r.Err == nil && fields != want {
 		r.Err = fmt.Errorf("%d fields for kind %d, want %d", fields, ent.Kind, want)
@@ -426,13 +427,13 @@ func (ent *Entry) decode(data []byte) error {
 		r.Err = fmt.Errorf("%d bytes after the end", r.Left())
 	}
 	if r.Err != nil {
-		return fmt.Errorf("%w: %w", ErrUnknownEntry, r.Err)
+		return fmt.Errorf("%w: %w", codec.ErrUnknownEntry, r.Err)
 	}
 	return nil
 }
 
 // entryReader reads the parts of an entry.
-type entryReader struct{ Reader }
+type entryReader struct{ codec.Reader }
 
 func (r *entryReader) sessions(ent *Entry) {
 	n := r.Array(entryOpsMax)

@@ -1,4 +1,4 @@
-package raftfsm
+package metastate
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -72,7 +73,7 @@ const (
 // changes are the kinds of entries that make the next state of the one before. A build that doesn't know a kind stops at it. All
 // but the last two were there before the first release, and need no higher format level than 1; metaRaise is written once every node
 // supports level 3 at least, which came with it, and metaEviction once that is the cluster's.
-var changes = map[metaKind]func(*ClusterState, *MetaEntry) (*ClusterState, error){
+var changes = map[metaKind]func(*ClusterState, *Entry) (*ClusterState, error){
 	KindSetNode:  (*ClusterState).withNode,
 	KindReplace:  (*ClusterState).withReplaced,
 	KindPromoted: (*ClusterState).withPromoted,
@@ -81,7 +82,7 @@ var changes = map[metaKind]func(*ClusterState, *MetaEntry) (*ClusterState, error
 	KindEviction: (*ClusterState).withEviction,
 }
 
-type MetaEntry struct {
+type Entry struct {
 	Format  uint8        `msgpack:"f"`
 	Kind    metaKind     `msgpack:"k"`
 	Node    shard.NodeID `msgpack:"n,omitempty"`
@@ -135,7 +136,7 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	return &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta, NextReplica: r.NextReplica, Eviction: r.Eviction}, nil
 }
 
-func EncodeMeta(ent *MetaEntry) ([]byte, error) {
+func Encode(ent *Entry) ([]byte, error) {
 	out := *ent
 	out.Format = metaFormat
 	if ent.State != nil {
@@ -144,40 +145,40 @@ func EncodeMeta(ent *MetaEntry) ([]byte, error) {
 	return msgpack.Marshal(&out)
 }
 
-func decodeMetaEntry(data []byte) (*MetaEntry, error) {
-	var ent MetaEntry
-	if err := Unmarshal(data, &ent); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
+func decodeMetaEntry(data []byte) (*Entry, error) {
+	var ent Entry
+	if err := codec.Unmarshal(data, &ent); err != nil {
+		return nil, fmt.Errorf("%w: %w", codec.ErrUnknownEntry, err)
 	}
 	if ent.Format != metaFormat {
-		return nil, fmt.Errorf("%w: meta format %d, this build reads up to %d", ErrUnknownEntry, ent.Format, metaFormat)
+		return nil, fmt.Errorf("%w: meta format %d, this build reads up to %d", codec.ErrUnknownEntry, ent.Format, metaFormat)
 	}
 	if ent.Level > FormatLevel {
-		return nil, fmt.Errorf("%w: it raises the format level to %d, this build reads up to %d", ErrUnknownEntry, ent.Level, FormatLevel)
+		return nil, fmt.Errorf("%w: it raises the format level to %d, this build reads up to %d", codec.ErrUnknownEntry, ent.Level, FormatLevel)
 	}
 	if err := ent.Eviction.check(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
+		return nil, fmt.Errorf("%w: %w", codec.ErrUnknownEntry, err)
 	}
 	if ent.Record != nil {
 		state, err := ent.Record.state()
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrUnknownEntry, err)
+			return nil, fmt.Errorf("%w: %w", codec.ErrUnknownEntry, err)
 		}
 		ent.State = state
 	}
 	return &ent, nil
 }
 
-// MetaMachine is the replicated state of the meta group.
-type MetaMachine struct {
+// Machine is the replicated state of the meta group.
+type Machine struct {
 	state   atomic.Pointer[ClusterState]
 	changed func()
 }
 
-func NewMetaMachine(changed func()) *MetaMachine { return &MetaMachine{changed: changed} }
+func NewMachine(changed func()) *Machine { return &Machine{changed: changed} }
 
 // Apply implements machine. A refused change is the response, an error of type ErrBadMeta.
-func (m *MetaMachine) Apply(_ uint64, data []byte) (any, error) {
+func (m *Machine) Apply(_ uint64, data []byte) (any, error) {
 	ent, err := decodeMetaEntry(data)
 	if err != nil {
 		return nil, err
@@ -196,17 +197,17 @@ func (m *MetaMachine) Apply(_ uint64, data []byte) (any, error) {
 }
 
 // State returns the state as applied so far; nil before the first entry. It may be called from any goroutine.
-func (m *MetaMachine) State() *ClusterState { return m.state.Load() }
+func (m *Machine) State() *ClusterState { return m.state.Load() }
 
 // With returns the state after an entry, which is s itself if the entry changes nothing. s may be nil. Errors:
-// ErrBadMeta, ErrUnknownEntry.
-func (s *ClusterState) With(ent *MetaEntry) (*ClusterState, error) {
+// ErrBadMeta, codec.ErrUnknownEntry.
+func (s *ClusterState) With(ent *Entry) (*ClusterState, error) {
 	change := changes[ent.Kind]
 	switch {
 	case ent.Kind == KindInit && ent.State != nil:
 		return cmp.Or(s, ent.State), nil // two leaders may both log the same first state
 	case change == nil:
-		return nil, fmt.Errorf("%w: meta kind %d", ErrUnknownEntry, ent.Kind)
+		return nil, fmt.Errorf("%w: meta kind %d", codec.ErrUnknownEntry, ent.Kind)
 	case s == nil:
 		return nil, fmt.Errorf("%w: there is no state yet", ErrBadMeta)
 	}
@@ -218,7 +219,7 @@ func (s *ClusterState) With(ent *MetaEntry) (*ClusterState, error) {
 }
 
 // withNode returns the state with a node's newer address, or the same state where it knows that or a newer one.
-func (s *ClusterState) withNode(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withNode(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	if !ok {
 		return nil, fmt.Errorf("node %q is not of this cluster", ent.Node)
@@ -236,44 +237,44 @@ func (s *ClusterState) withNode(ent *MetaEntry) (*ClusterState, error) {
 	return &changed, nil
 }
 
-func (m *MetaMachine) set(s *ClusterState) {
+func (m *Machine) set(s *ClusterState) {
 	m.state.Store(s)
 	m.changed()
 }
 
-// MetaSnapshot implements frozen.
-type MetaSnapshot struct{ record *stateRecord }
+// Snapshot implements frozen.
+type Snapshot struct{ record *stateRecord }
 
 // Freeze returns the state as the snapshot at an index.
-func (s *ClusterState) Freeze(index uint64) MetaSnapshot {
-	return MetaSnapshot{record: recordOf(s, index)}
+func (s *ClusterState) Freeze(index uint64) Snapshot {
+	return Snapshot{record: recordOf(s, index)}
 }
 
-func (f MetaSnapshot) Persist(w io.Writer) error { return msgpack.NewEncoder(w).Encode(f.record) }
-func (f MetaSnapshot) SharedBytes() int64        { return 0 }
+func (f Snapshot) Persist(w io.Writer) error { return msgpack.NewEncoder(w).Encode(f.record) }
+func (f Snapshot) SharedBytes() int64        { return 0 }
 
-func (f MetaSnapshot) Release() {}
+func (f Snapshot) Release() {}
 
 // metaSnapshotBytesMax bounds what a meta snapshot may make a node allocate: 256 shards and thousands of nodes
 // take far less.
 const metaSnapshotBytesMax = 64 << 20
 
 // Restore implements machine.
-func (m *MetaMachine) Restore(source io.Reader) (uint64, error) {
+func (m *Machine) Restore(source io.Reader) (uint64, error) {
 	data, err := io.ReadAll(io.LimitReader(source, metaSnapshotBytesMax+1))
 	if err != nil {
 		return 0, err
 	}
 	if len(data) > metaSnapshotBytesMax {
-		return 0, fmt.Errorf("%w: more than %d bytes", ErrBadSnapshot, metaSnapshotBytesMax)
+		return 0, fmt.Errorf("%w: more than %d bytes", codec.ErrBadSnapshot, metaSnapshotBytesMax)
 	}
 	var record stateRecord
-	if err := Unmarshal(data, &record); err != nil {
-		return 0, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+	if err := codec.Unmarshal(data, &record); err != nil {
+		return 0, fmt.Errorf("%w: %w", codec.ErrBadSnapshot, err)
 	}
 	state, err := record.state()
 	if err != nil {
-		return 0, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+		return 0, fmt.Errorf("%w: %w", codec.ErrBadSnapshot, err)
 	}
 	m.set(state)
 	return record.Index, nil

@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -266,7 +267,7 @@ func TestUnknownOpStopsTheReplica(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(1, data); !errors.Is(err, codec.ErrUnknownEntry) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -295,8 +296,8 @@ func TestSnapshotRefuses(t *testing.T) {
 	before := m.store.Load()
 	refused := func(name string, data []byte) {
 		t.Helper()
-		if _, err := m.Restore(bytes.NewReader(data)); !errors.Is(err, ErrBadSnapshot) {
-			t.Errorf("%s: %v, want ErrBadSnapshot", name, err)
+		if _, err := m.Restore(bytes.NewReader(data)); !errors.Is(err, codec.ErrBadSnapshot) {
+			t.Errorf("%s: %v, want codec.ErrBadSnapshot", name, err)
 		}
 		if m.store.Load() != before {
 			t.Fatalf("%s: the store was swapped", name)
@@ -307,7 +308,7 @@ func TestSnapshotRefuses(t *testing.T) {
 	}
 	refused("bytes after the end", append(bytes.Clone(whole), 0))
 	other := New(2, 0)
-	if _, err := other.Restore(bytes.NewReader(whole)); !errors.Is(err, ErrBadSnapshot) {
+	if _, err := other.Restore(bytes.NewReader(whole)); !errors.Is(err, codec.ErrBadSnapshot) {
 		t.Errorf("another shard's snapshot: %v", err)
 	}
 	if _, err := m.Restore(bytes.NewReader(whole)); err != nil {
@@ -342,7 +343,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := New(1, 0)
 		err := error(nil)
-		if _, err = m.Restore(bytes.NewReader(data)); err != nil && !errors.Is(err, ErrBadSnapshot) {
+		if _, err = m.Restore(bytes.NewReader(data)); err != nil && !errors.Is(err, codec.ErrBadSnapshot) {
 			t.Fatalf("untyped error: %v", err)
 		}
 		if err != nil {

@@ -1,4 +1,4 @@
-package raftfsm
+package metastate
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 // what happened meanwhile, must do nothing.
 
 // withReplaced gives one replica's place to a fresh id, which does not vote yet.
-func (s *ClusterState) withReplaced(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withReplaced(ent *Entry) (*ClusterState, error) {
 	c := s.change()
 	if err := c.replace(ent.Group, ent.Replica); err != nil {
 		return nil, err
@@ -21,7 +21,7 @@ func (s *ClusterState) withReplaced(ent *MetaEntry) (*ClusterState, error) {
 }
 
 // withRejoined gives fresh ids to all replicas of a node that came back without its data, and begins its next life.
-func (s *ClusterState) withRejoined(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withRejoined(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	switch {
 	case !ok:
@@ -42,7 +42,7 @@ func (s *ClusterState) withRejoined(ent *MetaEntry) (*ClusterState, error) {
 }
 
 // withPromoted notes that a replica votes.
-func (s *ClusterState) withPromoted(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withPromoted(ent *Entry) (*ClusterState, error) {
 	members, ok := s.Members(ent.Group)
 	at := slices.IndexFunc(members, func(m Member) bool { return m.Replica == ent.Replica })
 	switch {
@@ -57,7 +57,7 @@ func (s *ClusterState) withPromoted(ent *MetaEntry) (*ClusterState, error) {
 }
 
 // withLevel raises the format level. It never goes back: what was written at a level stays.
-func (s *ClusterState) withLevel(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withLevel(ent *Entry) (*ClusterState, error) {
 	if ent.Level <= s.FormatLevel {
 		return s, nil
 	}
@@ -70,7 +70,7 @@ func (s *ClusterState) withLevel(ent *MetaEntry) (*ClusterState, error) {
 }
 
 // withEviction sets what leaders delete to make room.
-func (s *ClusterState) withEviction(ent *MetaEntry) (*ClusterState, error) {
+func (s *ClusterState) withEviction(ent *Entry) (*ClusterState, error) {
 	if ent.Eviction == s.Eviction {
 		return s, nil
 	}

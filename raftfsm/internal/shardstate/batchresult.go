@@ -1,9 +1,10 @@
-package raftfsm
+package shardstate
 
 import (
 	"errors"
 	"fmt"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -19,10 +20,10 @@ const (
 
 // encodeBatchResult gives up, with false, once that would be longer than bytesMax.
 func encodeBatchResult(did *store.BatchResult, bytesMax int) (b []byte, ok bool) {
-	b = AppendArray(nil, batchResultFields)
-	b = AppendUint(b, uint64(did.Unmet+1))
-	b = AppendUint(b, uint64(did.Failed+1))
-	b = AppendArray(b, len(did.Results))
+	b = codec.AppendArray(nil, batchResultFields)
+	b = codec.AppendUint(b, uint64(did.Unmet+1))
+	b = codec.AppendUint(b, uint64(did.Failed+1))
+	b = codec.AppendArray(b, len(did.Results))
 	for i := range did.Results {
 		r := &did.Results[i]
 		if len(b)+len(r.Previous) > bytesMax {
@@ -35,19 +36,19 @@ func encodeBatchResult(did *store.BatchResult, bytesMax int) (b []byte, ok bool)
 		if r.HasPrevious {
 			flags |= recordHasPrevious
 		}
-		b = AppendArray(b, opResultFields)
-		b = AppendUint(b, uint64(r.Status))
-		b = AppendUint(b, uint64(flags))
-		b = AppendUint(b, uint64(r.Version))
-		b = AppendInt(b, r.Number)
-		b = AppendUint(b, uint64(r.PreviousVersion))
-		b = AppendBytes(b, r.Previous)
+		b = codec.AppendArray(b, opResultFields)
+		b = codec.AppendUint(b, uint64(r.Status))
+		b = codec.AppendUint(b, uint64(flags))
+		b = codec.AppendUint(b, uint64(r.Version))
+		b = codec.AppendInt(b, r.Number)
+		b = codec.AppendUint(b, uint64(r.PreviousVersion))
+		b = codec.AppendBytes(b, r.Previous)
 	}
 	return b, len(b) <= bytesMax
 }
 
 func decodeBatchResult(data []byte) (*store.BatchResult, error) {
-	r := Reader{Data: data}
+	r := codec.Reader{Data: data}
 	r.Fields("batch result", batchResultFields)
 	did := &store.BatchResult{Unmet: int(r.UintMax(store.BatchOpsMax)) - 1, Failed: int(r.UintMax(store.BatchOpsMax)) - 1}
 	for n := r.Array(store.BatchOpsMax); n > 0 && r.Err == nil; n-- {

@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -547,7 +548,7 @@ func TestBatchesThatCannotBe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := f.m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+		if _, err := f.m.Apply(1, data); !errors.Is(err, codec.ErrUnknownEntry) {
 			t.Errorf("%s of a newer build: %v", name, err)
 		}
 	}
@@ -695,7 +696,7 @@ func TestSnapshotRefusesSessions(t *testing.T) {
 		m := newRestored(t, tableOf(t, f.m))
 		m.sessions = good()
 		spoil(m.sessions)
-		if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, m))); !errors.Is(err, ErrBadSnapshot) {
+		if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, m))); !errors.Is(err, codec.ErrBadSnapshot) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package raftfsm
+package metastate
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -23,9 +24,9 @@ func testState(t testing.TB) *ClusterState {
 }
 
 // metaApply sends an entry through its encoding to a machine.
-func metaApply(t *testing.T, m *MetaMachine, ent *MetaEntry) error {
+func metaApply(t *testing.T, m *Machine, ent *Entry) error {
 	t.Helper()
-	data, err := EncodeMeta(ent)
+	data, err := Encode(ent)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,10 +38,10 @@ func metaApply(t *testing.T, m *MetaMachine, ent *MetaEntry) error {
 	return refused
 }
 
-func newTestMachine(t *testing.T) *MetaMachine {
+func newTestMachine(t *testing.T) *Machine {
 	t.Helper()
-	m := NewMetaMachine(func() {})
-	if err := metaApply(t, m, &MetaEntry{Kind: KindInit, State: testState(t)}); err != nil {
+	m := NewMachine(func() {})
+	if err := metaApply(t, m, &Entry{Kind: KindInit, State: testState(t)}); err != nil {
 		t.Fatal(err)
 	}
 	return m
@@ -50,7 +51,7 @@ func newTestMachine(t *testing.T) *MetaMachine {
 func TestRaiseLevel(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
-	if err := metaApply(t, m, &MetaEntry{Kind: KindRaise, Level: FormatLevel}); err != nil {
+	if err := metaApply(t, m, &Entry{Kind: KindRaise, Level: FormatLevel}); err != nil {
 		t.Fatal(err)
 	}
 	raised := m.state.Load()
@@ -58,15 +59,15 @@ func TestRaiseLevel(t *testing.T) {
 		t.Errorf("level %d at epoch %d, before %d at %d", raised.FormatLevel, raised.Map.Epoch(), before.FormatLevel, before.Map.Epoch())
 	}
 	for _, level := range []uint32{0, 1, FormatLevel} {
-		if err := metaApply(t, m, &MetaEntry{Kind: KindRaise, Level: level}); err != nil || m.state.Load() != raised {
+		if err := metaApply(t, m, &Entry{Kind: KindRaise, Level: level}); err != nil || m.state.Load() != raised {
 			t.Errorf("raised to %d after that: %v, state %+v", level, err, m.state.Load())
 		}
 	}
-	data, err := EncodeMeta(&MetaEntry{Kind: KindRaise, Level: FormatLevel + 1})
+	data, err := Encode(&Entry{Kind: KindRaise, Level: FormatLevel + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Apply(9, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(9, data); !errors.Is(err, codec.ErrUnknownEntry) {
 		t.Errorf("a level of a newer build: %v", err)
 	}
 }
@@ -76,7 +77,7 @@ func TestSetEviction(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
 	for range 2 {
-		if err := metaApply(t, m, &MetaEntry{Kind: KindEviction, Eviction: EvictTTL}); err != nil {
+		if err := metaApply(t, m, &Entry{Kind: KindEviction, Eviction: EvictTTL}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -89,15 +90,15 @@ func TestSetEviction(t *testing.T) {
 	if err := frozen.Persist(&snapshot); err != nil {
 		t.Fatal(err)
 	}
-	other := NewMetaMachine(func() {})
+	other := NewMachine(func() {})
 	if _, err := other.Restore(&snapshot); err != nil || other.state.Load().Eviction != EvictTTL {
 		t.Errorf("restored: %v, %+v", err, other.state.Load())
 	}
-	data, err := EncodeMeta(&MetaEntry{Kind: KindEviction, Eviction: EvictTTL + 1})
+	data, err := Encode(&Entry{Kind: KindEviction, Eviction: EvictTTL + 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Apply(9, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(9, data); !errors.Is(err, codec.ErrUnknownEntry) {
 		t.Errorf("a policy of a newer build: %v", err)
 	}
 }
@@ -106,7 +107,7 @@ func TestReplaceAReplica(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
 	old, _ := before.MemberOn(2, "n2")
-	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Group: 2, Replica: old.Replica}); err != nil {
+	if err := metaApply(t, m, &Entry{Kind: KindReplace, Group: 2, Replica: old.Replica}); err != nil {
 		t.Fatal(err)
 	}
 	s := m.state.Load()
@@ -119,11 +120,11 @@ func TestReplaceAReplica(t *testing.T) {
 		t.Error("the shard still prefers a node without a voter")
 	}
 	// The same order again comes from somebody who has not heard of the first.
-	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Group: 2, Replica: old.Replica}); !errors.Is(err, ErrStaleReplica) || m.state.Load() != s {
+	if err := metaApply(t, m, &Entry{Kind: KindReplace, Group: 2, Replica: old.Replica}); !errors.Is(err, ErrStaleReplica) || m.state.Load() != s {
 		t.Errorf("again: %v", err)
 	}
 	for range 2 { // idempotent
-		if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Group: 2, Replica: 13}); err != nil {
+		if err := metaApply(t, m, &Entry{Kind: KindPromoted, Group: 2, Replica: 13}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -133,7 +134,7 @@ func TestReplaceAReplica(t *testing.T) {
 	if epoch := m.state.Load().Map.Epoch(); epoch != s.Map.Epoch()+1 {
 		t.Errorf("epoch %d after one change of %d", epoch, s.Map.Epoch())
 	}
-	for _, ent := range []MetaEntry{{Kind: KindPromoted, Group: 2, Replica: old.Replica}, {Kind: KindPromoted, Group: 9, Replica: 1}, {Kind: KindReplace, Group: 9, Replica: 1}} {
+	for _, ent := range []Entry{{Kind: KindPromoted, Group: 2, Replica: old.Replica}, {Kind: KindPromoted, Group: 9, Replica: 1}, {Kind: KindReplace, Group: 9, Replica: 1}} {
 		if err := metaApply(t, m, &ent); !errors.Is(err, ErrStaleReplica) || !errors.Is(err, ErrBadMeta) {
 			t.Errorf("%+v: %v", ent, err)
 		}
@@ -143,20 +144,20 @@ func TestReplaceAReplica(t *testing.T) {
 func TestReplaceAMetaReplica(t *testing.T) {
 	m := newTestMachine(t)
 	for i, old := range []shard.ReplicaID{1, 2} {
-		if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: old}); err != nil {
+		if err := metaApply(t, m, &Entry{Kind: KindReplace, Replica: old}); err != nil {
 			t.Fatal(err)
 		}
 		if got, _ := m.state.Load().MemberOn(shard.MetaGroup, shard.NodeID(fmt.Sprint("n", i+1))); got.Replica != shard.ReplicaID(13+i) || got.Voter {
 			t.Errorf("%+v", got)
 		}
 	}
-	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: 3}); !errors.Is(err, ErrLastVoter) {
+	if err := metaApply(t, m, &Entry{Kind: KindReplace, Replica: 3}); !errors.Is(err, ErrLastVoter) {
 		t.Errorf("the last voter: %v", err)
 	}
-	if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Replica: 13}); err != nil {
+	if err := metaApply(t, m, &Entry{Kind: KindPromoted, Replica: 13}); err != nil {
 		t.Fatal(err)
 	}
-	if err := metaApply(t, m, &MetaEntry{Kind: KindReplace, Replica: 3}); err != nil {
+	if err := metaApply(t, m, &Entry{Kind: KindReplace, Replica: 3}); err != nil {
 		t.Errorf("with another voter: %v", err)
 	}
 }
@@ -166,7 +167,7 @@ func TestReplaceAMetaReplica(t *testing.T) {
 func TestRejoin(t *testing.T) {
 	m := newTestMachine(t)
 	before := m.state.Load()
-	rejoin := &MetaEntry{Kind: KindRejoin, Node: "n3", Address: "n3:2", Incarnation: 7}
+	rejoin := &Entry{Kind: KindRejoin, Node: "n3", Address: "n3:2", Incarnation: 7}
 	if err := metaApply(t, m, rejoin); err != nil {
 		t.Fatal(err)
 	}
@@ -202,12 +203,12 @@ func TestRejoin(t *testing.T) {
 		t.Errorf("again: %v", err)
 	}
 	// What its former life still says of itself counts no more.
-	if err := metaApply(t, m, &MetaEntry{Kind: KindSetNode, Node: "n3", Address: "old:1", Incarnation: 9999}); err != nil || m.state.Load() != s {
+	if err := metaApply(t, m, &Entry{Kind: KindSetNode, Node: "n3", Address: "old:1", Incarnation: 9999}); err != nil || m.state.Load() != s {
 		t.Errorf("an old life's address: %v", err)
 	}
 	for g := range ids {
 		group := slices.IndexFunc(groups, func(id shard.ID) bool { held, _ := s.MemberOn(id, "n3"); return held.Replica == g })
-		if err := metaApply(t, m, &MetaEntry{Kind: KindPromoted, Group: groups[group], Replica: g}); err != nil {
+		if err := metaApply(t, m, &Entry{Kind: KindPromoted, Group: groups[group], Replica: g}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -218,7 +219,7 @@ func TestRejoin(t *testing.T) {
 	if prefers["n1"] != 1 || prefers["n2"] != 1 || prefers["n3"] != 1 {
 		t.Errorf("preferences %v", prefers)
 	}
-	if err := metaApply(t, m, &MetaEntry{Kind: KindRejoin, Node: "n9", Incarnation: 7}); !errors.Is(err, ErrBadMeta) {
+	if err := metaApply(t, m, &Entry{Kind: KindRejoin, Node: "n9", Incarnation: 7}); !errors.Is(err, ErrBadMeta) {
 		t.Errorf("an unknown node: %v", err)
 	}
 }
@@ -298,7 +299,7 @@ func TestMetaSnapshot(t *testing.T) {
 	if err := frozen.Persist(&b); err != nil {
 		t.Fatal(err)
 	}
-	restored := NewMetaMachine(func() {})
+	restored := NewMachine(func() {})
 	index, err := restored.Restore(&b)
 	if err != nil || index != 7 {
 		t.Fatalf("index %d, %v", index, err)
@@ -311,11 +312,11 @@ func TestMetaSnapshot(t *testing.T) {
 
 func TestUnknownMetaKindStops(t *testing.T) {
 	m := newTestMachine(t)
-	data, err := EncodeMeta(&MetaEntry{Kind: 200})
+	data, err := Encode(&Entry{Kind: 200})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Apply(1, data); !errors.Is(err, ErrUnknownEntry) {
+	if _, err := m.Apply(1, data); !errors.Is(err, codec.ErrUnknownEntry) {
 		t.Errorf("%v", err)
 	}
 }

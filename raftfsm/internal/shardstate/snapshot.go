@@ -1,4 +1,4 @@
-package raftfsm
+package shardstate
 
 import (
 	"bufio"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/vmihailenco/msgpack/v5"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -72,7 +73,7 @@ const stepItems = 64
 
 func (f *Snapshot) Persist(out io.Writer) error {
 	buffered := bufio.NewWriterSize(out, snapshotBufferBytes)
-	w := Writer{Enc: msgpack.NewEncoder(buffered)}
+	w := codec.Writer{Enc: msgpack.NewEncoder(buffered)}
 	var item []byte
 	w.Enc.UseCompactInts(true)
 	format := f.format()
@@ -155,11 +156,11 @@ func appendItem(b []byte, it *store.Item) []byte {
 	if it.Lease != nil {
 		fields = attachedFields
 	}
-	b = AppendUint(AppendArray(b, fields), tagItem)
-	b = AppendBytes(AppendBytes(b, it.Key), it.Value)
-	b = AppendInt(AppendUint(b, uint64(it.Version)), int64(it.ExpiresAt))
+	b = codec.AppendUint(codec.AppendArray(b, fields), tagItem)
+	b = codec.AppendBytes(codec.AppendBytes(b, it.Key), it.Value)
+	b = codec.AppendInt(codec.AppendUint(b, uint64(it.Version)), int64(it.ExpiresAt))
 	if it.Lease != nil {
-		b = AppendBytes(b, it.Lease)
+		b = codec.AppendBytes(b, it.Lease)
 	}
 	return b
 }
@@ -176,7 +177,7 @@ func (m *Machine) Restore(source io.Reader) (uint64, error) {
 		if err == nil {
 			err = errors.New("bytes after the end")
 		}
-		return 0, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+		return 0, fmt.Errorf("%w: %w", codec.ErrBadSnapshot, err)
 	}
 	m.reached.Store(state.index)
 	m.offset.Store(state.offset)
@@ -196,7 +197,7 @@ type restoredShard struct {
 func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (restoredShard, error) {
 	r := snapshotReader{source: source, dec: msgpack.NewDecoder(source), bytesMax: formatLimits.ValueBytesMax}
 	refuse := func(err error) (restoredShard, error) {
-		return restoredShard{}, fmt.Errorf("%w: %w", ErrBadSnapshot, err)
+		return restoredShard{}, fmt.Errorf("%w: %w", codec.ErrBadSnapshot, err)
 	}
 	n, format, got := r.arrayLen(), r.uint(), r.uint()
 	switch {
@@ -349,7 +350,7 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 func (r *snapshotReader) itemsAtHand(b *store.Builder, slot int) (items int, err error) {
 	window, _ := r.source.Peek(r.source.Buffered())
 	for left := len(window); ; items++ {
-		f := Reader{Data: window[len(window)-left:]}
+		f := codec.Reader{Data: window[len(window)-left:]}
 		n := f.Array(attachedFields)
 		if f.Uint() != tagItem || n != itemFields && (n != attachedFields || r.format < snapshotFull) {
 			break

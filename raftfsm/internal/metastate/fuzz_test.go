@@ -1,10 +1,12 @@
-package raftfsm
+package metastate
 
 import (
 	"bytes"
 	"errors"
 	"runtime"
 	"testing"
+
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 )
 
 // boundedAllocation fails if something takes much more memory than the bytes that it is given: a length field was believed.
@@ -23,9 +25,9 @@ func boundedAllocation(t *testing.T, given int, do func()) {
 var longClaims = []string{"\x81\xa1n\xdd\x00\x10\x00\x00", "\x81\xa1c\xdb\x01\x00\x00\x00"}
 
 // metaSnapshot is the state as a snapshot, and what that is after it was read and written once more.
-func metaSnapshot(t testing.TB, m *MetaMachine) (once, twice []byte) {
+func metaSnapshot(t testing.TB, m *Machine) (once, twice []byte) {
 	t.Helper()
-	write := func(m *MetaMachine) []byte {
+	write := func(m *Machine) []byte {
 		frozen := m.State().Freeze(7)
 		var out bytes.Buffer
 		if err := frozen.Persist(&out); err != nil {
@@ -34,7 +36,7 @@ func metaSnapshot(t testing.TB, m *MetaMachine) (once, twice []byte) {
 		return out.Bytes()
 	}
 	once = write(m)
-	restored := NewMetaMachine(func() {})
+	restored := NewMachine(func() {})
 	if index, err := restored.Restore(bytes.NewReader(once)); err != nil || index != 7 {
 		t.Fatalf("its snapshot was read up to %d: %v", index, err)
 	}
@@ -43,10 +45,10 @@ func metaSnapshot(t testing.TB, m *MetaMachine) (once, twice []byte) {
 
 // Whatever entry follows on whatever state, one that is refused changes nothing, and the state that comes of the others can be kept.
 func FuzzMetaEntries(f *testing.F) {
-	add := func(entries ...*MetaEntry) {
+	add := func(entries ...*Entry) {
 		var encoded [2][]byte
 		for i, ent := range entries {
-			data, err := EncodeMeta(ent)
+			data, err := Encode(ent)
 			if err != nil {
 				f.Fatal(err)
 			}
@@ -54,25 +56,25 @@ func FuzzMetaEntries(f *testing.F) {
 		}
 		f.Add(encoded[0], encoded[1])
 	}
-	first := &MetaEntry{Kind: KindInit, State: testState(f)}
+	first := &Entry{Kind: KindInit, State: testState(f)}
 	add(first, first)
-	add(first, &MetaEntry{Kind: KindSetNode, Node: "n1", Address: "n1:2", Incarnation: 9})
-	add(first, &MetaEntry{Kind: KindReplace, Group: 0, Replica: 2})
-	add(first, &MetaEntry{Kind: KindReplace, Group: 1, Replica: 5})
-	add(first, &MetaEntry{Kind: KindPromoted, Group: 1, Replica: 5})
-	add(first, &MetaEntry{Kind: KindRejoin, Node: "n1", Address: "n1:2", Incarnation: 5})
-	add(first, &MetaEntry{Kind: KindRaise, Level: FormatLevel})
-	add(first, &MetaEntry{Kind: KindEviction, Eviction: EvictTTL})
+	add(first, &Entry{Kind: KindSetNode, Node: "n1", Address: "n1:2", Incarnation: 9})
+	add(first, &Entry{Kind: KindReplace, Group: 0, Replica: 2})
+	add(first, &Entry{Kind: KindReplace, Group: 1, Replica: 5})
+	add(first, &Entry{Kind: KindPromoted, Group: 1, Replica: 5})
+	add(first, &Entry{Kind: KindRejoin, Node: "n1", Address: "n1:2", Incarnation: 5})
+	add(first, &Entry{Kind: KindRaise, Level: FormatLevel})
+	add(first, &Entry{Kind: KindEviction, Eviction: EvictTTL})
 	for _, state := range longClaims {
 		f.Add([]byte("\x83\xa1f\x01\xa1k\x01\xa1s"+state), []byte{})
 	}
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		m := NewMetaMachine(func() {})
+		m := NewMachine(func() {})
 		for _, data := range [][]byte{first, second} {
 			was := m.state.Load()
 			boundedAllocation(t, len(data), func() {
 				response, err := m.Apply(1, data)
-				if err != nil && !errors.Is(err, ErrUnknownEntry) {
+				if err != nil && !errors.Is(err, codec.ErrUnknownEntry) {
 					t.Errorf("untyped error: %v", err)
 				}
 				if _, refused := response.(error); (refused || err != nil) && m.state.Load() != was {
@@ -90,7 +92,7 @@ func FuzzMetaEntries(f *testing.F) {
 }
 
 func FuzzMetaSnapshot(f *testing.F) {
-	m := NewMetaMachine(func() {})
+	m := NewMachine(func() {})
 	m.set(testState(f))
 	seed, _ := metaSnapshot(f, m)
 	f.Add(seed)
@@ -98,11 +100,11 @@ func FuzzMetaSnapshot(f *testing.F) {
 		f.Add([]byte(state))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		m := NewMetaMachine(func() {})
+		m := NewMachine(func() {})
 		var err error
 		boundedAllocation(t, len(data), func() { _, err = m.Restore(bytes.NewReader(data)) })
 		switch {
-		case err != nil && !errors.Is(err, ErrBadSnapshot):
+		case err != nil && !errors.Is(err, codec.ErrBadSnapshot):
 			t.Errorf("untyped error: %v", err)
 		case (err == nil) != (m.state.Load() != nil):
 			t.Errorf("%v, and the state is %+v", err, m.state.Load())

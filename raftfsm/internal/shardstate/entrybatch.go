@@ -1,8 +1,9 @@
-package raftfsm
+package shardstate
 
 import (
 	"fmt"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -16,10 +17,10 @@ const (
 )
 
 func appendFullWrite(b []byte, op *store.Op, session *Session, row int32) []byte {
-	b = AppendArray(b, fullWriteFields)
-	b = AppendUint(b, uint64(row+1))
-	b = AppendUint(b, session.Request)
-	b = AppendUint(b, uint64(session.Attempt))
+	b = codec.AppendArray(b, fullWriteFields)
+	b = codec.AppendUint(b, uint64(row+1))
+	b = codec.AppendUint(b, session.Request)
+	b = codec.AppendUint(b, uint64(session.Attempt))
 	return appendFullOp(b, op)
 }
 
@@ -27,31 +28,31 @@ func appendFullOp(b []byte, op *store.Op) []byte {
 	if op.Batch != nil {
 		return appendBatch(b, op.Batch)
 	}
-	b = AppendArray(b, fullOpFields)
-	b = AppendUint(b, uint64(op.Kind))
-	b = AppendUint(b, opFlags(op))
+	b = codec.AppendArray(b, fullOpFields)
+	b = codec.AppendUint(b, uint64(op.Kind))
+	b = codec.AppendUint(b, opFlags(op))
 	return appendOpRest(b, op)
 }
 
 func appendBatch(b []byte, batch *store.Batch) []byte {
-	b = AppendArray(b, batchFields)
-	b = AppendUint(b, uint64(store.OpBatch))
-	b = AppendArray(b, len(batch.If))
+	b = codec.AppendArray(b, batchFields)
+	b = codec.AppendUint(b, uint64(store.OpBatch))
+	b = codec.AppendArray(b, len(batch.If))
 	for i := range batch.If {
 		c := &batch.If[i]
-		b = AppendArray(b, comparisonFields)
-		b = AppendUint(b, uint64(c.Condition))
-		b = AppendBytes(b, c.Key)
-		b = AppendUint(b, uint64(c.Version))
-		b = AppendBytes(b, c.Value)
+		b = codec.AppendArray(b, comparisonFields)
+		b = codec.AppendUint(b, uint64(c.Condition))
+		b = codec.AppendBytes(b, c.Key)
+		b = codec.AppendUint(b, uint64(c.Version))
+		b = codec.AppendBytes(b, c.Value)
 	}
 	for _, ops := range [][]store.Op{batch.Then, batch.Else} {
-		b = AppendArray(b, len(ops))
+		b = codec.AppendArray(b, len(ops))
 		for i := range ops {
 			b = appendFullOp(b, &ops[i])
 		}
 	}
-	return AppendUint(b, uint64(batch.ResultBytesMax))
+	return codec.AppendUint(b, uint64(batch.ResultBytesMax))
 }
 
 func (r *entryReader) fullWrite(ent *Entry, so *SessionOp) {
