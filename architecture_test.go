@@ -15,8 +15,8 @@ import (
 
 const module = "github.com/ostraka-db/ostraka/"
 
-// mayImport is design.md's picture as a table: what each folder's code may import of this module. A folder's
-// own subfolders are always allowed. Tests may import more, within testsMayImport.
+// mayImport says what each folder's code may import of this module. A folder may import from its own top-level folder
+// too, unless it is an internal package with a row of its own. Tests may import more.
 var mayImport = map[string][]string{
 	"cmd":     {"server", "client", "bench", "raftfsm/wal"},
 	"bench":   {"client"},
@@ -26,6 +26,10 @@ var mayImport = map[string][]string{
 	"store":   {},
 	"shard":   {},
 	"proto":   {"shard"}, // the map as a message
+	// The state machines know nothing of Raft, disks or networks.
+	"raftfsm/internal/codec":      {},
+	"raftfsm/internal/metastate":  {"raftfsm/internal/codec", "shard"},
+	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/knownbad", "store", "shard"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
@@ -90,6 +94,9 @@ func forbidden(folder, path string) string {
 			return "only " + owner + " may"
 		}
 	}
+	if strings.HasPrefix(folder, "raftfsm/internal/") && strings.HasPrefix(path, "github.com/hashicorp/raft") {
+		return "the state machines are readable without Raft"
+	}
 	imported, ours := strings.CutPrefix(path, module)
 	if !ours {
 		if top == "store" && strings.Contains(strings.Split(path, "/")[0], ".") && !strings.HasPrefix(path, "github.com/tidwall/btree") {
@@ -98,18 +105,22 @@ func forbidden(folder, path string) string {
 		return ""
 	}
 	allowed, known := mayImport[folder]
+	exact := known && strings.Contains(folder, "/internal/")
 	if !known {
 		allowed, known = mayImport[top]
 	}
 	if !known {
-		return "the folder is not in design.md"
+		return "the folder has no row in mayImport"
 	}
-	for _, a := range append(slices.Clone(allowed), top) {
+	if !exact {
+		allowed = append(slices.Clone(allowed), top)
+	}
+	for _, a := range allowed {
 		if imported == a || strings.HasPrefix(imported, a+"/") {
 			return ""
 		}
 	}
-	return "imports run one way: " + top + " → " + strings.Join(allowed, ", ")
+	return "imports run one way: " + folder + " → " + strings.Join(allowed, ", ")
 }
 
 func TestForbiddenImportsAreFound(t *testing.T) {
@@ -123,6 +134,8 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"cmd/ostraka", module + "store"},
 		{"bench", module + "server"},
 		{"raftfsm/transport", module + "server"},
+		{"raftfsm/internal/shardstate", module + "raftfsm/storage"},
+		{"raftfsm/internal/metastate", "github.com/hashicorp/raft"},
 	} {
 		if forbidden(c.folder, c.path) == "" {
 			t.Errorf("%s may import %s", c.folder, c.path)
