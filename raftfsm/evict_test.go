@@ -3,7 +3,6 @@ package raftfsm
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -43,14 +43,14 @@ func TestEvictionKeepsBelowTheLimit(t *testing.T) {
 		if raceDetector {
 			keys /= 2
 		}
-		most := int64(0)
+		most, random := int64(0), testseed.New(t)
 		for i := range keys {
 			if err := lead.set(1, fmt.Sprint("key", i), value); err != nil {
 				t.Fatalf("after %d keys: %v", i, err)
 			}
 			time.Sleep(memoryBeat / 10) // virtual
 			for range 2 {
-				if _, _, err := lead.get(1, fmt.Sprint("key", rand.IntN(min(hot, i+1))), Stale); err != nil {
+				if _, _, err := lead.get(1, fmt.Sprint("key", random.IntN(min(hot, i+1))), Stale); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -480,10 +480,10 @@ func TestSnapshotCostsACacheNothing(t *testing.T) {
 					}
 				}
 				const size = 1900
-				written, refused := 0, 0
+				written, refused, random := 0, 0, testseed.New(t)
 				write := func(keys int) {
 					for range keys {
-						if err := lead.set(1, fmt.Sprint("key", written), strings.Repeat("v", size-200+rand.IntN(400))); err != nil {
+						if err := lead.set(1, fmt.Sprint("key", written), strings.Repeat("v", size-200+random.IntN(400))); err != nil {
 							refused++
 						}
 						written++

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/wal"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -136,8 +137,9 @@ func TestForgetfulUnderFaults(t *testing.T) {
 	if raceDetector {
 		t.Skip("as TestReplacementsUnderFaults")
 	}
+	seeds := testseed.New(t)
 	for _, voters := range []int{3, 5} {
-		seed := rand.Uint64()
+		seed := seeds.Uint64()
 		t.Run(fmt.Sprintf("%d voters, seed %d", voters, seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(seed, 0))

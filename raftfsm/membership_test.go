@@ -16,6 +16,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -759,15 +760,16 @@ func TestPendingChangeHoldsNobodyUp(t *testing.T) {
 // moment of it, and while clients write. Each replacement ends, and nothing that was acknowledged is lost.
 func TestReplacementsUnderFaults(t *testing.T) {
 	if raceDetector {
-		t.Skip("the detector itself crashes (StackDepot, tsan_rtl.cpp:346) in long bubbles with many timers, Go 1.26; the others run with it")
+		t.Skip("too slow with the race detector")
 	}
 	rounds := 2
 	if testing.Short() {
 		rounds = 1
 	}
+	seeds := testseed.New(t)
 	for _, voters := range []int{3, 4, 5} {
 		for range rounds {
-			seed := rand.Uint64()
+			seed := seeds.Uint64()
 			t.Run(fmt.Sprintf("%d voters, seed %d", voters, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { replaceUnderFaults(t, seed, voters) })
 			})

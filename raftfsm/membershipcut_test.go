@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/simnet"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -172,7 +172,7 @@ func TestPowerCutDuringAChangeOfMembers(t *testing.T) {
 				if change.nodes > 3 { // they take longest
 					step *= 3
 				}
-				for moment := rand.N(step); moment <= until; moment += step {
+				for moment := time.Duration(testseed.New(t).Int64N(int64(step))); moment <= until; moment += step {
 					synctest.Test(t, func(t *testing.T) { acknowledged += cutDuring(t, change, victims, moment) })
 					if t.Failed() {
 						t.Fatalf("with the cut after %s", moment)

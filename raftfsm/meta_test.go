@@ -128,5 +128,5 @@ func testState(t testing.TB) *ClusterState {
 		t.Fatal(err)
 	}
 	return &ClusterState{ClusterID: "c", FormatLevel: 1, Map: m, NextReplica: 13,
-		Meta: []Member{{"n1", 1, true}, {"n2", 2, true}, {"n3", 3, true}}}
+		Meta: []Member{{Node: "n1", Replica: 1, Voter: true}, {Node: "n2", Replica: 2, Voter: true}, {Node: "n3", Replica: 3, Voter: true}}}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -362,15 +363,16 @@ func slowWithRace(t *testing.T, other string) {
 
 func TestPowerCuts(t *testing.T) {
 	if raceDetector {
-		t.Skip("the detector itself crashes (StackDepot, tsan_rtl.cpp:346) in long bubbles with many timers, Go 1.26; the others run with it")
+		t.Skip("too slow with the race detector")
 	}
 	rounds := 3
 	if testing.Short() {
 		rounds = 1
 	}
+	seeds := testseed.New(t)
 	for _, voters := range []int{1, 2, 3, 4, 5} {
 		for range rounds {
-			seed := rand.Uint64()
+			seed := seeds.Uint64()
 			t.Run(fmt.Sprintf("%d voters, seed %d", voters, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { torture(t, seed, voters, voters) })
 			})
