@@ -175,7 +175,7 @@ func (c *Config) withDefaults() (Config, error) {
 	case d.Snapshots.BytesPerSecond < snapshotSliceBytes:
 		return d, fmt.Errorf("raftfsm: Snapshots.BytesPerSecond %d is below a slice of %d bytes", d.Snapshots.BytesPerSecond, snapshotSliceBytes)
 	case d.Reaping.Share < 1 || d.Reaping.Share > 100 || d.Reaping.KeysMax < 1:
-		return d, fmt.Errorf("raftfsm: Reaping.Share %d is not within [1, 100], or KeysMax %d is none", d.Reaping.Share, d.Reaping.KeysMax)
+		return d, fmt.Errorf("raftfsm: Reaping.Share %d is not within [1, 100], or KeysMax %d is below 1", d.Reaping.Share, d.Reaping.KeysMax)
 	case min(d.Verify.Share, d.Verify.ShareAsked) < 1 || max(d.Verify.Share, d.Verify.ShareAsked) > 100:
 		return d, fmt.Errorf("raftfsm: Verify.Share %d and ShareAsked %d are not within [1, 100]", d.Verify.Share, d.Verify.ShareAsked)
 	case d.ClockStepMax < 0:

@@ -16,9 +16,9 @@ var (
 	// ErrNotReady: the replica leads but has not yet applied what earlier leaders committed.
 	ErrNotReady = errors.New("the shard's leader is not ready yet")
 	// ErrNotConfirmed: no majority of voters confirmed the leader's term in time; a read was not answered.
-	ErrNotConfirmed = errors.New("no majority confirmed the leader's term")
+	ErrNotConfirmed = errors.New("no quorum confirmed the leader")
 	// ErrTooOld: the replica can't show that its state is as new as a read demands. The leader's is.
-	ErrTooOld = errors.New("this replica can't show that its state is new enough")
+	ErrTooOld = errors.New("this replica's state may be too old")
 	// ErrWouldWait: a read that demands AtOnce would have to wait.
 	ErrWouldWait = errors.New("the read would have to wait")
 	// ErrOverloaded: more is asked of the group than it can do. An *OverloadedError says when to come back.
@@ -26,15 +26,15 @@ var (
 	// ErrNoSpace: there is no room for the log on the leader's disk, or on those of so many followers that nothing could be committed.
 	ErrNoSpace = errors.New("no space left for the log")
 	// ErrDeadline: the caller's deadline passed before the work was handed to the log.
-	ErrDeadline = errors.New("deadline passed before the work began")
+	ErrDeadline = errors.New("the deadline passed before the write was proposed")
 	// ErrNoHistory: the replica keeps no history of changes, by its configuration.
-	ErrNoHistory = errors.New("no history of changes is kept")
+	ErrNoHistory = errors.New("the watch history is disabled")
 	// ErrStopped: the group is being closed.
-	ErrStopped = errors.New("the group is stopped")
+	ErrStopped = errors.New("the replica is stopped")
 	// ErrOutcomeUnknown: the entry was handed to the log; whether it was or will be committed is not known.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrNotSpared: without the replica its group would have no majority that is up to date.
-	ErrNotSpared = errors.New("the group can't do without the replica")
+	ErrNotSpared = errors.New("the replica is required for quorum")
 )
 
 // NotLeaderError is ErrNotLeader together with what this replica believes.

@@ -50,7 +50,7 @@ func refuseForgetfulAlone(stores *storage.Replica, id shard.ReplicaID) error {
 		return s.Suffrage == raft.Voter && s.ID != transport.ServerID(id)
 	})
 	if !others {
-		return fmt.Errorf("%w: the machine stopped while its log was open, and no other voter is known that has what may be missing", storage.ErrReplicaBehind)
+		return fmt.Errorf("%w: it may have lost acknowledged entries in an unclean shutdown, and no other voter is known", storage.ErrReplicaBehind)
 	}
 	return nil
 }
@@ -77,11 +77,11 @@ func (l *life) remember(ctx context.Context, c Cluster) error {
 	}
 	// It leads itself only where the one before made it the last voter, by an entry behind all others.
 	if has := l.facade.Agreed(leader, l.recall.term); has < l.recall.last && leader != l.replica.id {
-		return fmt.Errorf("%w: it has the leader's log up to entry %d of %d", ErrNotReady, has, l.recall.last)
+		return fmt.Errorf("%w: it has %d of the leader's %d entries", ErrNotReady, has, l.recall.last)
 	}
 	if err := l.stores.Trust(); err != nil {
 		return err
 	}
-	l.replica.log.Info("the replica has all again that it may have vouched for, and votes", "term", l.recall.term, "index", l.recall.last)
+	l.replica.log.Info("the replica has caught up after an unclean shutdown and votes again", "term", l.recall.term, "index", l.recall.last)
 	return nil
 }

@@ -116,7 +116,7 @@ func (l *life) meet(ctx context.Context, d *Demand, began time.Time) error {
 	select {
 	case <-asked.done:
 	case <-ctx.Done():
-		return fmt.Errorf("%w: it has asked the leader, and not caught up in time", ErrTooOld)
+		return fmt.Errorf("%w: it did not catch up with the leader in time", ErrTooOld)
 	}
 	if asked.err != nil {
 		return fmt.Errorf("%w: %w", ErrTooOld, asked.err)

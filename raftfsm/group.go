@@ -164,7 +164,7 @@ func (g *Group) writable() (*life, error) {
 }
 
 // errCrowded: see lacksRoom.
-var errCrowded = fmt.Errorf("%w: this node's disk has room, but a majority of the shard's have not", ErrNoSpace)
+var errCrowded = fmt.Errorf("%w: a majority of the shard's replicas are out of disk space", ErrNoSpace)
 
 // Read is a store to read from, and the shard time by which the reader should judge what has expired.
 type Read struct {
@@ -285,7 +285,7 @@ func (r *Read) Meets(d *Demand) error {
 	if r.late != nil {
 		return r.late
 	}
-	return fmt.Errorf("%w: it is not known to be younger than %s, or has not come to version %d and index %d, which an answer showed", ErrTooOld,
+	return fmt.Errorf("%w: the read requires an age under %s, version %d and index %d", ErrTooOld,
 		d.MaxAge, d.Seen.Version, d.Seen.Index)
 }
 
@@ -424,7 +424,7 @@ func (r *Read) checkOwned(slot uint16, found bool) error {
 	if found || r.Store.Owns(slot) {
 		return nil
 	}
-	return fmt.Errorf("%w: slot %d is not shard %d's", shard.ErrStaleEpoch, slot, r.life.replica.group)
+	return fmt.Errorf("%w: slot %d does not belong to shard %d", shard.ErrStaleEpoch, slot, r.life.replica.group)
 }
 
 // TTL returns what is left of a key's life by this node's view of shard time, at least 1 ms; 0: it has no end.
@@ -447,7 +447,7 @@ func (g *Group) TransferLeadership(node shard.NodeID) error {
 			return l.transferLeadership(v)
 		}
 	}
-	return fmt.Errorf("%w: %s holds no voter of shard %d", ErrNotLeader, node, g.spec.Shard)
+	return fmt.Errorf("%w: %s has no voter of shard %d", ErrNotLeader, node, g.spec.Shard)
 }
 
 // handOver gives the lead to any other voter that has caught up, if this replica leads. A group with one voter keeps it.

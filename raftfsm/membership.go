@@ -129,7 +129,7 @@ func (l *life) spare(id shard.ReplicaID) error {
 	case others == 0:
 		return fmt.Errorf("%w: replica %d of shard %d", ErrLastVoter, id, l.replica.group)
 	case alive < others/2+1:
-		return fmt.Errorf("%w: of the %d other voters of shard %d, %d are there and up to date; a majority is needed",
+		return fmt.Errorf("%w: of the %d other voters of shard %d, %d are reachable and up to date; a majority is needed",
 			ErrNotSpared, others, l.replica.group, alive)
 	}
 	return nil
@@ -149,7 +149,7 @@ func (l *life) spare(id shard.ReplicaID) error {
 func (l *life) backed(id shard.ReplicaID) error {
 	others, upToDate := l.othersUpToDate(id)
 	if need := min((others+1)/2+1, others); len(upToDate) < need {
-		return fmt.Errorf("%w: of the %d other voters of shard %d, %d are up to date; for a vote of replica %d it takes %d",
+		return fmt.Errorf("%w: of the %d other voters of shard %d, %d are up to date; promoting replica %d needs %d",
 			ErrNotReady, others, l.replica.group, len(upToDate), id, need)
 	}
 	return nil
@@ -202,7 +202,7 @@ func (s *scheduler) reconcile() {
 		running.Go(func() {
 			defer func() { <-places }()
 			if err := l.settle(); err != nil {
-				r.log.Error("a replica that joins could not settle", "error", err)
+				r.log.Error("failed to record that the replica has joined", "error", err)
 			}
 			c := s.cluster.Load()
 			if c == nil {
@@ -223,11 +223,11 @@ func (s *scheduler) reconcile() {
 
 var (
 	// errChangePending: the next change waits until the last one is committed.
-	errChangePending = fmt.Errorf("%w: the last change of the group's members is not committed yet", ErrNotReady)
+	errChangePending = fmt.Errorf("%w: the previous membership change is not committed yet", ErrNotReady)
 	// errNoConfiguration: a change can't be tied to the configuration that was looked at.
 	errNoConfiguration = errors.New("the index of the group's configuration is not known")
 	// errMapBehind: the group has members that the state known here has not heard of.
-	errMapBehind = errors.New("the cluster's state known here is older than the group's configuration")
+	errMapBehind = errors.New("this node's cluster state is older than the Raft configuration")
 )
 
 // mayDiffer tells whether this replica leads a group that was not in line with the cluster's state when last looked at.
@@ -371,7 +371,7 @@ func (s *memberStep) othersAnswer(ctx context.Context, id shard.ReplicaID) error
 		}
 	}
 	if answered < others/2+1 {
-		return fmt.Errorf("%w: of the %d other voters, %d answer", ErrNotSpared, others, answered)
+		return fmt.Errorf("%w: of the %d other voters, %d respond", ErrNotSpared, others, answered)
 	}
 	return nil
 }
@@ -384,7 +384,7 @@ func (s *memberStep) oneByOne(has Member) error {
 		full = min(full, MetaVotersMax)
 	}
 	if voters := s.voters(); voters < full && s.life.keepsUp(voter{node: has.Node, replica: has.Replica}) {
-		return fmt.Errorf("%w: replica %d is needed until there are %d voters again, of which there are %d", ErrNotSpared, has.Replica, full, voters)
+		return fmt.Errorf("%w: replica %d is needed until there are %d voters again; there are %d", ErrNotSpared, has.Replica, full, voters)
 	}
 	return nil
 }
@@ -402,7 +402,7 @@ func (s *memberStep) add(ctx context.Context) (did bool, err error) {
 			continue
 		}
 		id, address := transport.ServerID(w.Replica), transport.Address(w.Node, w.Replica)
-		return true, s.changed(ctx, "added, without a vote", w, s.life.raft.AddNonvoter(id, address, s.at, s.patience()))
+		return true, s.changed(ctx, "added as a non-voter", w, s.life.raft.AddNonvoter(id, address, s.at, s.patience()))
 	}
 	return false, err
 }
@@ -434,7 +434,7 @@ func (s *memberStep) promote(ctx context.Context) (did bool, err error) {
 			continue
 		}
 		id, address := transport.ServerID(has.Replica), transport.Address(has.Node, has.Replica)
-		return true, s.changed(ctx, "given a vote", has, l.raft.AddVoter(id, address, s.at, s.patience()))
+		return true, s.changed(ctx, "promoted to voter", has, l.raft.AddVoter(id, address, s.at, s.patience()))
 	}
 	return false, err
 }
@@ -470,7 +470,7 @@ func (s *memberStep) changed(ctx context.Context, what string, m Member, change 
 	if err != nil {
 		return fmt.Errorf("replica %d on %s was not %s: %w", m.Replica, m.Node, what, err)
 	}
-	s.life.replica.log.Info("the group's members changed: a replica was "+what, "member", m.Replica, "on", m.Node)
+	s.life.replica.log.Info("membership changed: a replica was "+what, "member", m.Replica, "on", m.Node)
 	return nil
 }
 

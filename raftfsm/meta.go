@@ -93,7 +93,7 @@ func (m *Meta) SetNode(ctx context.Context, node shard.NodeID, address string, i
 	if state := l.fsm.machine.(*metaMachine).State(); state != nil {
 		known, ok := state.Map.Node(node)
 		if !ok {
-			return 0, fmt.Errorf("%w: node %q is not of this cluster", ErrBadMeta, node)
+			return 0, fmt.Errorf("%w: node %q is not a member of this cluster", ErrBadMeta, node)
 		}
 		if known.Incarnation >= incarnation {
 			return state.Map.Epoch(), nil

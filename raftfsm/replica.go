@@ -212,7 +212,7 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 		return nil, errors.Join(err, facade.Close())
 	}
 	if stores.Log.Forgetful() {
-		r.log.Warn("the machine stopped while the log was open, which is synced at intervals; the replica has no vote until it has caught up")
+		r.log.Warn("unclean shutdown with --sync interval; the replica does not vote until it has caught up")
 	}
 	l.held = stores.Log.LastVisible(l.raft.LastIndex())
 	facade.CommitFrom(l.raft.CommitIndex)
@@ -327,7 +327,7 @@ func (r *replica) restart(reason string) error {
 	if l == nil {
 		return nil
 	}
-	r.log.Warn("restarting the group", "reason", reason)
+	r.log.Warn("restarting the replica", "reason", reason)
 	r.restarts.Add(1)
 	// Nobody may ask a life that is over: its term stands still while the next one votes.
 	r.current.Store(nil)
@@ -388,7 +388,7 @@ func (l *life) allowTransfers(leads bool) {
 	c := l.raft.ReloadableConfig()
 	c.ElectionTimeout = election
 	if err := l.raft.ReloadConfig(c); err != nil {
-		l.replica.log.Error("the election timeout can't be changed", "error", err)
+		l.replica.log.Error("failed to change the election timeout", "error", err)
 	}
 }
 
@@ -481,7 +481,7 @@ func (l *life) currentVoters() []voter {
 		node, id, err := transport.ParseAddress(s.Address)
 		if err != nil {
 			// Counting one voter less would be unsafe; one that never answers is only slow.
-			l.replica.log.Error("a voter's address does not parse", "address", s.Address, "error", err)
+			l.replica.log.Error("invalid voter address", "address", s.Address, "error", err)
 		}
 		list.voters = append(list.voters, voter{node: node, replica: id})
 	}
@@ -542,10 +542,10 @@ func (l *life) hasApplied(index uint64) bool {
 }
 
 // errNotCaughtUp: a transfer's target has not lately acknowledged what the leader has.
-var errNotCaughtUp = fmt.Errorf("%w: the voter that should take over has not caught up", ErrNotReady)
+var errNotCaughtUp = fmt.Errorf("%w: the transfer's target has not caught up", ErrNotReady)
 
 // errUnanswered: raft does not answer the writes that are on their way, which a transfer waits for.
-var errUnanswered = fmt.Errorf("%w: writes on their way are not answered", ErrNotReady)
+var errUnanswered = fmt.Errorf("%w: writes in flight did not complete", ErrNotReady)
 
 // answerElections times the election timeout is how long a transfer, or the end of a life, waits for writes on their way.
 const answerElections = 3
@@ -585,6 +585,6 @@ func (l *life) transferLeadership(to voter) error {
 	case <-l.ctx.Done():
 		return ErrStopped
 	case <-time.After(patience):
-		return fmt.Errorf("%w: raft does not answer a transfer", ErrNotReady)
+		return fmt.Errorf("%w: the leadership transfer timed out", ErrNotReady)
 	}
 }

@@ -205,7 +205,7 @@ func (s *scheduler) snapshots() {
 				return
 			}
 			if err := l.stores.Log.Relieve(want.TrailingEntries); err != nil {
-				r.log.Error("the log can't be shortened", "error", err)
+				r.log.Error("log compaction failed", "error", err)
 			}
 		})
 	}
@@ -266,7 +266,7 @@ func (l *life) stuck() string {
 		return "the same snapshot was installed again and again"
 	}
 	if l.fsm.damaged.Load() && !l.replica.reread.Load() {
-		return "its memory is damaged, and is read from the disk again"
+		return "its memory is corrupt; reloading it from disk"
 	}
 	return ""
 }
@@ -370,10 +370,10 @@ func (s *scheduler) room() {
 			}
 			err := l.transferLeadership(v)
 			if err == nil {
-				l.replica.log.Info("leadership handed over: this disk has no room", "to", v.node)
+				l.replica.log.Info("transferred leadership because this node is out of disk space", "to", v.node)
 				break
 			}
-			l.replica.log.Debug("leadership not handed over, though this disk has no room", "to", v.node, "error", err)
+			l.replica.log.Debug("out of disk space, but the leadership transfer failed", "to", v.node, "error", err)
 		}
 	}
 }

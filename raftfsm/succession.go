@@ -83,7 +83,7 @@ func (l heir) succeed(node shard.NodeID, began time.Time) (over bool) {
 		return false
 	}
 	if err := l.facade.Stand(); err != nil {
-		l.replica.log.Warn("the leader's process has ended, but this replica can't stand for election at once", "leader", node, "error", err)
+		l.replica.log.Warn("the leader has exited, but this replica can't start an election early", "leader", node, "error", err)
 	}
 	return true
 }

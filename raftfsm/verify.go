@@ -90,7 +90,7 @@ func (d Difference) String() string {
 		if i > 0 {
 			b.WriteString(", ")
 		}
-		fmt.Fprintf(&b, "replica %d on %s is odd", m.Replica, m.Node)
+		fmt.Fprintf(&b, "replica %d on %s has diverged", m.Replica, m.Node)
 		if slices.Contains(d.Fenced, m) {
 			b.WriteString(" and was stopped")
 		}
@@ -268,16 +268,16 @@ func (r *round) settle(ctx context.Context, d *Difference) {
 	}
 	l.replica.log.Error("replicas differ", "slot", d.Slot, "says", fmt.Sprintf("%+v", d.Says), "odd", fmt.Sprintf("%+v", d.Odd))
 	if len(again.Differences) == 0 {
-		d.NotFenced = errors.New("at a second look all that answered agreed")
+		d.NotFenced = errors.New("the replicas agreed in a second comparison")
 		return
 	}
 	for _, m := range d.Odd {
 		if !slices.Contains(again.Differences[0].Odd, m) {
-			d.NotFenced = errors.New("at a second look another answer was given")
+			d.NotFenced = errors.New("a second comparison gave another result")
 			continue
 		}
 		if err := r.fence(ctx, m, fmt.Sprintf("slot %d differs from that of a majority of the shard's replicas", d.Slot)); err != nil {
-			l.replica.log.Error("a replica that is odd can't be stopped", "member", m.Replica, "on", m.Node, "error", err)
+			l.replica.log.Error("failed to stop a diverged replica", "member", m.Replica, "on", m.Node, "error", err)
 			d.NotFenced = err
 			continue
 		}
@@ -296,7 +296,7 @@ func (r *round) fence(ctx context.Context, m Member, why string) error {
 	l.odd.Store(m.Replica, why)
 	if m.Replica == l.replica.id {
 		if err := l.replica.handOver(); err != nil { // it is stopped all the same: what it holds is wrong
-			l.replica.log.Warn("an odd leader could not hand over", "error", err)
+			l.replica.log.Warn("a diverged leader failed to transfer leadership", "error", err)
 		}
 	}
 	return r.peers.Fence(ctx, l.replica.group, m, why)

@@ -30,7 +30,7 @@ const (
 // Causes of an end of the shrinking.
 var (
 	errSweeperClosed = errors.New("disk: the sweeper is closed")
-	errWanted        = errors.New("disk: the room is wanted at once")
+	errWanted        = errors.New("disk: the space is needed now")
 )
 
 func NewSweeper(fsys FS) *Sweeper {

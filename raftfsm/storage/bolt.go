@@ -67,7 +67,7 @@ func (b *boltBackend) opened(path string, err error, file io.Closer) error {
 func (b *boltBackend) takeRoom(path string, bytes int64) *boltRoom {
 	r := &boltRoom{path: path}
 	if err := r.has(bytes); err != nil {
-		b.logger.Error("a file has no room to grow", "path", path, "error", err)
+		b.logger.Error("no disk space to grow a file", "path", path, "error", err)
 	}
 	return r
 }

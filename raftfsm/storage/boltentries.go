@@ -99,7 +99,7 @@ func (b *boltBackend) checkNote(e *boltEntries) (sealed sealedRange, err error) 
 		}
 		note := other.Get(noteKey)
 		if note != nil && (len(note) != noteBytes || binary.BigEndian.Uint32(note[noteBytes-sumBytes:]) != crc32.Checksum(note[:noteBytes-sumBytes], castagnoli)) {
-			return fmt.Errorf("%w: what was noted of it does not check", ErrLogDamaged)
+			return fmt.Errorf("%w: checksum mismatch in its recorded bounds", ErrLogDamaged)
 		}
 		if note == nil || e.transaction > binary.BigEndian.Uint64(note[16:])+1 { // an earlier build wrote
 			return nil
@@ -108,7 +108,7 @@ func (b *boltBackend) checkNote(e *boltEntries) (sealed sealedRange, err error) 
 		switch {
 		case sealed.from >= sealed.to:
 		case first > sealed.from || end < sealed.to:
-			return fmt.Errorf("%w: it holds the entries [%d, %d), and held [%d, %d)", ErrLogDamaged, first, end, sealed.from, sealed.to)
+			return fmt.Errorf("%w: it has the entries [%d, %d), expected [%d, %d)", ErrLogDamaged, first, end, sealed.from, sealed.to)
 		default:
 			sealed.to = end // what was stored before a crash came, and not noted
 		}
@@ -153,7 +153,7 @@ func seal(e *raft.Log) *raft.Log {
 // unseal takes the seal off an entry that was read, and says what is wrong with it. One without a seal is well unless it must have one.
 func unseal(e *raft.Log, index uint64, must bool) error {
 	if e.Index != index {
-		return fmt.Errorf("it says that it is %d", e.Index)
+		return fmt.Errorf("it has index %d", e.Index)
 	}
 	at := len(e.Extensions) - sealBytes
 	if at < 0 || binary.BigEndian.Uint32(e.Extensions[at+sumBytes:]) != sealMark {

@@ -60,7 +60,7 @@ func checkPages(path string, both bool) error {
 		switch {
 		case u32(first) != boltMagic || u64(first[56:]) != sum.Sum64():
 			if both || page == 1 && newest == nil {
-				return fmt.Errorf("%w: %s: offset %d: the page does not check", ErrLogDamaged, path, page*p.pageSize)
+				return fmt.Errorf("%w: %s: offset %d: page checksum mismatch", ErrLogDamaged, path, page*p.pageSize)
 			}
 			continue
 		case newest == nil || u64(first[48:]) > u64(newest[48:]):
@@ -87,7 +87,7 @@ func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
 
 func (p *boltPages) take(id uint64) error {
 	if id >= uint64(len(p.taken)) || p.taken[id] {
-		return fmt.Errorf("page %d is used twice, or there is none", id)
+		return fmt.Errorf("page %d is used twice or does not exist", id)
 	}
 	p.taken[id] = true
 	return nil
@@ -100,7 +100,7 @@ func (p *boltPages) page(id uint64) (page []byte, err error) {
 	}
 	page = p.b[id*uint64(p.pageSize):]
 	if got := u64(page); got != id {
-		return nil, fmt.Errorf("page %d says that it is %d", id, got)
+		return nil, fmt.Errorf("page %d has ID %d", id, got)
 	}
 	overflow := uint64(u32(page[12:]))
 	for more := range overflow {
@@ -135,11 +135,11 @@ func (p *boltPages) elements(id uint64, page []byte) error {
 		case boltLeaf:
 			position, keySize, valueSize = int(u32(element[4:])), int(u32(element[8:])), int(u32(element[12:]))
 		default:
-			return fmt.Errorf("page %d is of no kind that there is", id)
+			return fmt.Errorf("page %d has an unknown type", id)
 		}
 		value := data + keySize
 		if at+position != data || value+valueSize > len(page) {
-			return fmt.Errorf("page %d does not hold its element %d where it belongs", id, i)
+			return fmt.Errorf("page %d has a misplaced element %d", id, i)
 		}
 		data = value + valueSize
 		var err error

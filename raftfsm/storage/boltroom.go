@@ -77,7 +77,7 @@ func boltUsed(path string) (int64, error) {
 			return 0, err
 		}
 		if binary.NativeEndian.Uint32(b[header:]) != magic {
-			return 0, fmt.Errorf("%w: %s: page %d is none that bolt begins with", ErrLogDamaged, path, page)
+			return 0, fmt.Errorf("%w: %s: page %d is not a valid initial bolt page", ErrLogDamaged, path, page)
 		}
 		pageSize = int64(binary.NativeEndian.Uint32(b[header+8:]))
 		used = max(used, int64(binary.NativeEndian.Uint64(b[pages:]))*pageSize)

@@ -104,7 +104,7 @@ func readRecord(copies [2]recordStore, who identity, name string) (r record, beh
 	case first.counter == second.counter+1:
 		return first, true, nil
 	}
-	return record{}, false, fmt.Errorf("%w: record %q is write %d in %s and write %d in %s, which no crash leaves behind",
+	return record{}, false, fmt.Errorf("%w: record %q is write %d in %s and write %d in %s, which a crash can't explain",
 		ErrVoteRecordDamaged, key, first.counter, copies[0].name(), second.counter, copies[1].name())
 }
 

@@ -17,7 +17,7 @@ import (
 
 // ErrReplicaBehind means that a replica has lost what it durably held. It may have vouched for it, so it must not
 // start: it is replaced under a fresh id.
-var ErrReplicaBehind = errors.New("storage: replica is behind what it once held")
+var ErrReplicaBehind = errors.New("storage: replica has lost entries")
 
 // Replica is one replica's stores, open. Its fields go into raft.NewRaft and raft.HasExistingState.
 type Replica struct {
@@ -156,7 +156,7 @@ func (r *Replica) followSnapshot(good snapshotName) error {
 	case fit == fitGap:
 		return fmt.Errorf("%w: the newest snapshot is at index %d, the log starts at %d", ErrLogGap, good.index, first)
 	case fit == fitNot && r.Stable.MinIndex() > good.index:
-		return fmt.Errorf("%w: the log [%d, %d] does not hold what follows the snapshot at index %d, and %d was held",
+		return fmt.Errorf("%w: the log [%d, %d] does not continue the snapshot at index %d, and the replica had reached index %d",
 			ErrReplicaBehind, first, last, good.index, r.Stable.MinIndex())
 	case fit == fitNot && first != 0:
 		r.node.cfg.Logger.Warn("the log does not reach the newest snapshot or diverges from it; cleared",
@@ -174,7 +174,7 @@ func (r *Replica) fallBack(damage *damagedSnapshot, good snapshotName) error {
 	case err != nil:
 		return err
 	case fit == fitNot:
-		return fmt.Errorf("%w: the log [%d, %d] does not hold what the damaged snapshot at index %d did", ErrReplicaBehind, first, last, damage.index)
+		return fmt.Errorf("%w: the log [%d, %d] does not cover the damaged snapshot at index %d", ErrReplicaBehind, first, last, damage.index)
 	case first > good.index+1:
 		return fmt.Errorf("%w: the newest good snapshot is at index %d, the log starts at %d", ErrLogGap, good.index, first)
 	}
@@ -215,7 +215,7 @@ func (r *Replica) checkFloor() error {
 	newest, _ := r.Snapshots.newest()
 	_, last := r.Log.bounds()
 	if has, floor := max(newest.index, last), r.Stable.MinIndex(); has < floor {
-		return fmt.Errorf("%w: it reaches index %d and held %d", ErrReplicaBehind, has, floor)
+		return fmt.Errorf("%w: it ends at index %d but had reached %d", ErrReplicaBehind, has, floor)
 	}
 	term := newest.term
 	if last > 0 {
@@ -289,7 +289,7 @@ func (s *Snapshots) setDamagedAside() error {
 	s.damaged = nil
 	s.mu.Unlock()
 	for _, d := range damaged {
-		s.node.cfg.Logger.Error("a snapshot is damaged and set aside; the log makes up for it", "error", d.err)
+		s.node.cfg.Logger.Error("a snapshot is damaged and was set aside; recovering from the log", "error", d.err)
 		if err := s.setAside(d.snapshotName); err != nil {
 			return err
 		}

@@ -244,7 +244,7 @@ func (r *snapshotReader) readHead() error {
 		return err
 	}
 	if string(fixed[:8]) != snapshotMagic {
-		return r.damaged(0, "no snapshot")
+		return r.damaged(0, "not a snapshot")
 	}
 	length := binary.BigEndian.Uint32(fixed[12:])
 	if length > snapshotMetaMax {
@@ -257,7 +257,7 @@ func (r *snapshotReader) readHead() error {
 	head := append(fixed, rest[:length]...)
 	r.seed = crc32.Checksum(head, castagnoli)
 	if stored := binary.BigEndian.Uint32(rest[length:]); stored != r.seed {
-		return r.damaged(0, fmt.Sprintf("checksum of the head %08x, stored %08x", r.seed, stored))
+		return r.damaged(0, fmt.Sprintf("header checksum %08x, stored %08x", r.seed, stored))
 	}
 	// Only now, so that a flipped bit is not taken for a format from the future.
 	if format := binary.BigEndian.Uint32(fixed[8:]); format != snapshotFormat {
@@ -273,7 +273,7 @@ func (r *snapshotReader) readHead() error {
 func (r *snapshotReader) checkEnd() error {
 	at := r.size - endBytes
 	if at < r.offset {
-		return r.damaged(r.size, "cut off")
+		return r.damaged(r.size, "truncated")
 	}
 	end := make([]byte, endBytes)
 	if n, err := r.file.ReadAt(end, at); n < len(end) {
@@ -282,7 +282,7 @@ func (r *snapshotReader) checkEnd() error {
 	r.stateBytes = binary.BigEndian.Uint64(end[4:])
 	got, stored := endSum(r.seed, at, r.stateBytes), binary.BigEndian.Uint32(end[12:])
 	if binary.BigEndian.Uint32(end) != 0 || got != stored {
-		return r.damaged(at, "cut off, or the end is damaged")
+		return r.damaged(at, "truncated, or its trailer is damaged")
 	}
 	return nil
 }
@@ -344,7 +344,7 @@ func (r *snapshotReader) readFull(p []byte, at int64) error {
 // readError tells a file that ends too early from a disk that can't read it.
 func (r *snapshotReader) readError(err error, at int64) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return r.damaged(at, "cut off")
+		return r.damaged(at, "truncated")
 	}
 	return fmt.Errorf("reading snapshot %s at offset %d: %w", r.path, at, err)
 }

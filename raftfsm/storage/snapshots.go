@@ -20,7 +20,7 @@ import (
 
 // ErrSnapshotOld means a snapshot older than one that the replica has. It is not kept: publishing it would take
 // raft, and the FSM with an install, back behind what was vouched for.
-var ErrSnapshotOld = errors.New("storage: a newer snapshot is there")
+var ErrSnapshotOld = errors.New("storage: a newer snapshot exists")
 
 const (
 	snapshotSuffix = ".snap"
@@ -124,7 +124,7 @@ func (s *Snapshots) noteFile(file string) error {
 	name, ok := parseSnapshotName(id)
 	switch {
 	case !ok:
-		s.node.cfg.Logger.Warn("a file that is no snapshot is left alone", "path", filepath.Join(s.dir, file))
+		s.node.cfg.Logger.Warn("ignoring a file that is not a snapshot", "path", filepath.Join(s.dir, file))
 		return nil
 	case name.replica != s.who.replica:
 		return nil
@@ -191,7 +191,7 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 
 func (s *Snapshots) checkNotOldLocked(name snapshotName) error {
 	if len(s.kept) > 0 && name.index < s.kept[0].index {
-		return fmt.Errorf("%w: index %d, and one at index %d is there", ErrSnapshotOld, name.index, s.kept[0].index)
+		return fmt.Errorf("%w: index %d, but there is one at index %d", ErrSnapshotOld, name.index, s.kept[0].index)
 	}
 	return nil
 }
@@ -424,7 +424,7 @@ func (s *Snapshots) removeFiles(files []snapshotFile) {
 			remove = s.node.cfg.FS.Remove
 		}
 		if err := remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.node.cfg.Logger.Warn("an old snapshot can't be removed", "path", path, "error", err)
+			s.node.cfg.Logger.Warn("failed to remove an old snapshot", "path", path, "error", err)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (l *Log) uncleanBoot() (bool, error) {
 	}
 	now, err := l.cfg.BootID()
 	if err != nil {
-		return false, fmt.Errorf("which start of the machine this is can't be told: %w", err)
+		return false, fmt.Errorf("reading the machine's boot ID: %w", err)
 	}
 	return string(boot) != now, nil
 }

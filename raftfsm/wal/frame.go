@@ -174,7 +174,7 @@ func appendFrame(b []byte, s seed, offset int64, f *frame) []byte {
 }
 
 // errNoFrame means bytes that are no frame of this segment at this place.
-var errNoFrame = errors.New("no frame")
+var errNoFrame = errors.New("invalid frame")
 
 // checkHeader reads the size of the frame at the beginning of b, which holds at least frameBytes, and the sum of its
 // header. Not ok: b begins with no header of this segment at this place.
@@ -238,10 +238,10 @@ func headSum(b []byte) uint32 {
 func decodeHead(b []byte) (segmentHead, error) {
 	var h segmentHead
 	if len(b) < headBytes || string(b[:8]) != segmentMagic {
-		return h, errors.New("no segment head")
+		return h, errors.New("invalid segment header")
 	}
 	if headSum(b) != binary.BigEndian.Uint32(b[12:]) {
-		return h, errors.New("the segment's head does not check")
+		return h, errors.New("checksum mismatch in the segment header")
 	}
 	// Only now, so that a flipped bit is not taken for a format from the future.
 	if format := binary.BigEndian.Uint32(b[8:]); format != segmentFormat {

@@ -39,7 +39,7 @@ func (l *Log) tend() {
 		}
 		if err != nil { // another turn would go on behind what failed, and remove segments out of order
 			if !errors.Is(err, ErrClosed) && l.ctx.Err() == nil {
-				l.fail(fmt.Errorf("keeping the log's segments: %w", err))
+				l.fail(fmt.Errorf("maintaining log segments: %w", err))
 			}
 			return
 		}
@@ -361,7 +361,7 @@ func (l *Log) strand(r *Replica, why error) error {
 	if known := r.Damage(); known != nil && !errors.Is(known, ErrUncleanBoot) {
 		return nil
 	}
-	l.cfg.Logger.Error("a segment can't be cleaned", "replica", r.id.String(), "error", why)
+	l.cfg.Logger.Error("failed to compact a log segment", "replica", r.id.String(), "error", why)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.keeperRoomLocked(frameBytes + padded(len(recordDamaged)+len(why.Error()))); err != nil {

@@ -34,7 +34,7 @@ var (
 	ErrUnreadable = errors.New("wal: the disk can't be read")
 	// ErrUncleanBoot means that the machine stopped while a log with SyncInterval was open: what it holds of a replica's
 	// entries is a prefix of what was acknowledged, and may not be all. Records are all there. It comes wrapped in ErrDamaged.
-	ErrUncleanBoot = errors.New("the machine stopped while the log was open, and it is synced at intervals only: what was acknowledged last may be lost")
+	ErrUncleanBoot = errors.New("unclean shutdown with --sync interval: the last acknowledged writes may be lost")
 	// ErrDamaged means bytes that are not what was written. The error that wraps it is a *DamagedError, or comes from
 	// Replica.Damage.
 	ErrDamaged = errors.New("wal: log is damaged")

@@ -49,7 +49,7 @@ func readNote(fsys disk.FS, dir, name string) ([]string, error) {
 }
 
 // errNote: a note does not check.
-var errNote = errors.New("wal: a note does not check, and is left alone")
+var errNote = errors.New("wal: checksum mismatch in a marker file; ignoring it")
 
 // closing is where a log was closed: at the end of a segment, when so many frames of replicas had been written.
 type closing struct{ segment, total uint64 }

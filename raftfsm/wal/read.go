@@ -38,13 +38,13 @@ func takeInventory(fsys disk.FS, dir string, logger *slog.Logger) (*inventory, e
 	in := &inventory{fsys: fsys, dir: dir, judged: make(map[place]bool)}
 	var err error
 	if in.closed, err = readClosed(fsys, dir); errors.Is(err, errNote) {
-		logger.Warn("whether the log was closed is not known", "error", err)
+		logger.Warn("can't tell whether the log was closed cleanly", "error", err)
 	} else if err != nil {
 		return nil, err
 	}
 	places, err := readJudged(fsys, dir)
 	if errors.Is(err, errNote) {
-		logger.Warn("earlier damage of the log is judged anew", "error", err)
+		logger.Warn("the record of earlier log damage is unreadable; checking the log again", "error", err)
 	} else if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (in *inventory) used(logger *slog.Logger) (int, error) {
 					return used, nil
 				}
 			}
-			logger.Warn("a spare segment is damaged; nothing is lost by it", "error", err)
+			logger.Warn("a spare segment is damaged; no data is lost", "error", err)
 			continue
 		case err != nil:
 			return 0, err

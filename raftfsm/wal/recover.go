@@ -225,7 +225,7 @@ func (l *Log) adopt(f *found) (*segment, error) {
 		return nil, nil
 	}
 	if f.torn.to > f.torn.from {
-		l.cfg.Logger.Info("the log was not closed; a torn write is cut off", "path", f.path, "offset", f.torn.from, "bytes", f.torn.to-f.torn.from)
+		l.cfg.Logger.Info("the log was not closed cleanly; truncating a torn write", "path", f.path, "offset", f.torn.from, "bytes", f.torn.to-f.torn.from)
 	}
 	if f.last && !knownbad.Rewrite {
 		if err := l.rewrite(f); err != nil {
@@ -267,7 +267,7 @@ func (l *Log) rewrite(f *found) error {
 	gaps := f.gaps
 	for i := range f.contents.frames {
 		for len(gaps) > 0 && gaps[0].before == i {
-			lost(gaps[0].from, gaps[0].to, fmt.Sprintf("%d bytes did not check", gaps[0].to-gaps[0].from))
+			lost(gaps[0].from, gaps[0].to, fmt.Sprintf("%d bytes failed their checksum", gaps[0].to-gaps[0].from))
 			gaps = gaps[1:]
 		}
 		if fr := f.contents.frames[i].frame; fr.kind != kindMark && fr.kind != kindSeal {
@@ -368,7 +368,7 @@ func (l *Log) firstSegment(sequence uint64, least int64) (*segment, error) {
 		}
 		l.outOfSpace(err)
 		if reserve == 0 {
-			return nil, fmt.Errorf("%w: %d bytes are needed to go on in: %w", ErrNoSpace, least, err)
+			return nil, fmt.Errorf("%w: %d bytes are needed for a new segment: %w", ErrNoSpace, least, err)
 		}
 		if err := l.cutReserve(0); err != nil {
 			return nil, err

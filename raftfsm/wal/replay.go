@@ -120,7 +120,7 @@ func (r *replaying) damagedBy(why error) {
 func (rp *replay) segment(s *segment, f *found) {
 	if rp.next != 0 && f.sequence != rp.next {
 		rp.lost(place{segment: rp.next, to: int64(f.sequence - rp.next)},
-			&DamagedError{Path: filepath.Join(filepath.Dir(f.path), segmentName(rp.next)), Reason: fmt.Sprintf("missing, with all before %s", segmentName(f.sequence))})
+			&DamagedError{Path: filepath.Join(filepath.Dir(f.path), segmentName(rp.next)), Reason: fmt.Sprintf("missing, as are all segments up to %s", segmentName(f.sequence))})
 	}
 	rp.next = f.sequence + 1
 	if f.unreadable != nil {
@@ -130,7 +130,7 @@ func (rp *replay) segment(s *segment, f *found) {
 	gaps := f.gaps
 	for i := range f.contents.frames {
 		for len(gaps) > 0 && gaps[0].before == i {
-			rp.lost(place{s.sequence, gaps[0].from, gaps[0].to}, s.damaged(gaps[0].from, fmt.Sprintf("%d bytes do not check", gaps[0].to-gaps[0].from)))
+			rp.lost(place{s.sequence, gaps[0].from, gaps[0].to}, s.damaged(gaps[0].from, fmt.Sprintf("%d bytes fail their checksum", gaps[0].to-gaps[0].from)))
 			gaps = gaps[1:]
 		}
 		switch fr := &f.contents.frames[i]; {
@@ -181,13 +181,13 @@ func (rp *replay) summary(s *segment, f *placed) {
 		switch {
 		case !r.known && first && rp.rot == nil:
 		case !rp.goesOn(r, it.count):
-			r.damagedBy(rp.reason(s.damaged(f.offset, fmt.Sprintf("%s had written %d frames, %d are there", it.id, it.count, r.count))))
+			r.damagedBy(rp.reason(s.damaged(f.offset, fmt.Sprintf("%s wrote %d frames, but %d were found", it.id, it.count, r.count))))
 		}
 		r.known, r.count = true, it.count
 	}
 	for id, r := range rp.replicas {
 		if r.known && !listed[id] {
-			r.damagedBy(rp.reason(s.damaged(f.offset, fmt.Sprintf("%s is not known there, but has written before", id))))
+			r.damagedBy(rp.reason(s.damaged(f.offset, fmt.Sprintf("%s has earlier frames, but is missing from the segment's summary", id))))
 		}
 	}
 	rp.total = f.count
@@ -365,7 +365,7 @@ func (r *replaying) join() error {
 		r.first = 0
 	}
 	for i := range r.moved {
-		return fmt.Errorf("entry %d of %s is there, but not what lies between it and %d", i, r.id, r.first)
+		return fmt.Errorf("entry %d of %s is present, but the entries between it and %d are missing", i, r.id, r.first)
 	}
 	return nil
 }

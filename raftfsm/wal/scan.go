@@ -144,7 +144,7 @@ func readSegment(fsys disk.FS, path string, sequence uint64, buf []byte) (b []by
 		return b, head, fmt.Errorf("%s: %w", path, err)
 	}
 	if err == nil && head.sequence != sequence {
-		err = fmt.Errorf("its head is of segment %d", head.sequence)
+		err = fmt.Errorf("its header names segment %d", head.sequence)
 	}
 	if err != nil {
 		return b, head, &DamagedError{Path: path, Offset: 0, Reason: err.Error()}

@@ -81,7 +81,7 @@ func (s *segment) read(offset int64, size int) (frame, error) {
 func (s *segment) decode(b []byte, offset int64) (frame, error) {
 	f, _, err := decodeFrame(b, s.seed, offset)
 	if err != nil {
-		return frame{}, s.damaged(offset, "a frame does not check")
+		return frame{}, s.damaged(offset, "checksum mismatch in a frame")
 	}
 	return f, nil
 }

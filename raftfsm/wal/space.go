@@ -173,7 +173,7 @@ func (l *Log) outOfSpace(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.noSpace == nil {
-		l.cfg.Logger.Error("no room for another segment of the log", "error", err)
+		l.cfg.Logger.Error("no disk space for another log segment", "error", err)
 	}
 	l.noSpace = err
 	l.short.Store(true)
@@ -217,7 +217,7 @@ func (l *Log) reserve(bytes int64) error {
 		return nil
 	}
 	if err := l.takeRoom(l.reservePath(l.reserved), bytes-l.reserved); err != nil {
-		return fmt.Errorf("keeping %d bytes for the next start: %w", bytes, err)
+		return fmt.Errorf("reserving %d bytes for the next start: %w", bytes, err)
 	}
 	l.reserved = bytes
 	return nil

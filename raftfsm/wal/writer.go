@@ -97,7 +97,7 @@ func (l *Log) watch() {
 			l.fail(fmt.Errorf("%w: a write has taken over %s", ErrStalled, l.cfg.StallMax))
 			return
 		case segments.look(l.starvedSince.Load()):
-			l.fail(fmt.Errorf("%w: appends have waited over %s for another segment to be made", ErrStalled, l.cfg.StallMax))
+			l.fail(fmt.Errorf("%w: appends have waited over %s for a new segment", ErrStalled, l.cfg.StallMax))
 			return
 		}
 	}

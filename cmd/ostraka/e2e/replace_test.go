@@ -138,7 +138,7 @@ func TestReplaceByCommand(t *testing.T) {
 	kill(t, c.Node(away))
 	await(t, c, func(s *client.Status) bool { return cluster.Led(s) && s.MetaLeader != "" && s.MetaLeader != away })
 	status, _, stderr = ostraka(t, "", "cluster", "replace", "--node", lead, "--endpoints", endpoints)
-	if status != 5 || !strings.Contains(stderr, "can't do without") {
+	if status != 5 || !strings.Contains(stderr, "required for quorum") {
 		t.Errorf("with one node away: status %d, %s", status, stderr)
 	}
 	if status, _, stderr = ostraka(t, "", "cluster", "replace", "--node", "n9", "--endpoints", endpoints); status != 2 || !strings.Contains(stderr, "n9") {

@@ -25,9 +25,9 @@ func (s *ClusterState) withRejoined(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	switch {
 	case !ok:
-		return nil, fmt.Errorf("node %q is not of this cluster", ent.Node)
+		return nil, fmt.Errorf("node %q is not a member of this cluster", ent.Node)
 	case node.Incarnation != ent.Incarnation:
-		return nil, fmt.Errorf("%w: node %s is in start %d, not %d", ErrStaleReplica, node.ID, node.Incarnation, ent.Incarnation)
+		return nil, fmt.Errorf("%w: node %s has incarnation %d, expected %d", ErrStaleReplica, node.ID, node.Incarnation, ent.Incarnation)
 	}
 	c := s.change()
 	for _, group := range s.GroupsOn(node.ID) {
@@ -277,7 +277,7 @@ func (s *ClusterState) Recovered(clusterID string, survivors map[shard.ID]Surviv
 		described := &c.shards[i]
 		who, ok := survivors[described.ID]
 		if !ok {
-			return nil, fmt.Errorf("%w: nobody goes on with shard %d", ErrBadMeta, described.ID)
+			return nil, fmt.Errorf("%w: shard %d has no surviving replica", ErrBadMeta, described.ID)
 		}
 		c.changed[described.ID] = true
 		described.Preferred = who.Node

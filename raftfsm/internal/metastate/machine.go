@@ -222,7 +222,7 @@ func (s *ClusterState) With(ent *Entry) (*ClusterState, error) {
 func (s *ClusterState) withNode(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	if !ok {
-		return nil, fmt.Errorf("node %q is not of this cluster", ent.Node)
+		return nil, fmt.Errorf("node %q is not a member of this cluster", ent.Node)
 	}
 	if ent.Incarnation <= node.Incarnation {
 		return s, nil

@@ -64,7 +64,7 @@ func decodeBatchResult(data []byte) (*store.BatchResult, error) {
 		r.Fail(errors.New("bytes after the end"))
 	}
 	if r.Err != nil {
-		return nil, fmt.Errorf("what a batch came to: %w", r.Err)
+		return nil, fmt.Errorf("batch result: %w", r.Err)
 	}
 	return did, nil
 }

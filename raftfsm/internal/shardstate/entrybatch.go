@@ -97,7 +97,7 @@ func (r *entryReader) batch() *store.Batch {
 				r.fullOp(&(*ops)[i], false)
 			}
 			if r.Err == nil && len(*ops) < n {
-				r.Fail(fmt.Errorf("%d ops claimed, there is no room for them", n))
+				r.Fail(fmt.Errorf("%d ops claimed, but the entry is too short", n))
 			}
 		}
 	}

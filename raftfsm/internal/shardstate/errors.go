@@ -10,9 +10,9 @@ import (
 var (
 	// ErrSessionUnknown: the write is of a session that the shard doesn't know, or not any more. This sending was not done;
 	// whether an earlier one was is not known. It is told as a *SessionUnknownError, which says when a new one may be born.
-	ErrSessionUnknown = errors.New("the session is not known, or not any more")
+	ErrSessionUnknown = errors.New("the session is unknown or has expired")
 	// ErrResultForgotten: this sending was not done; an earlier one may have been: it is too long ago for the shard to know.
-	ErrResultForgotten = errors.New("whether the write was done before is not known any more")
+	ErrResultForgotten = errors.New("the result of the write's earlier attempt is no longer kept")
 )
 
 // SessionUnknownError is ErrSessionUnknown together with the shard's time.
@@ -23,7 +23,7 @@ type SessionUnknownError struct {
 }
 
 func (e *SessionUnknownError) Error() string {
-	return fmt.Sprintf("%v; it is %d at the shard", ErrSessionUnknown, e.Now)
+	return fmt.Sprintf("%v; shard time is %d", ErrSessionUnknown, e.Now)
 }
 
 // Is makes errors.Is(err, ErrSessionUnknown) true.

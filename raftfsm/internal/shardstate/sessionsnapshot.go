@@ -97,7 +97,7 @@ func newSessionBuilder(bounds sessionBounds) *sessionBuilder {
 // sessions reads what follows tagSessions.
 func (b *sessionBuilder) sessions(r *snapshotReader) error {
 	if b.begun {
-		return errors.New("sessions stand twice")
+		return errors.New("duplicate session table")
 	}
 	b.begun = true
 	b.table.horizon = store.Time(r.int())
@@ -110,7 +110,7 @@ func (b *sessionBuilder) sessions(r *snapshotReader) error {
 // session reads what follows tagSession.
 func (b *sessionBuilder) session(r *snapshotReader) error {
 	if !b.begun {
-		return errors.New("a session stands by itself")
+		return errors.New("a session outside the session table")
 	}
 	s := new(session)
 	client := r.bytes()
@@ -125,13 +125,13 @@ func (b *sessionBuilder) session(r *snapshotReader) error {
 	case len(t.places) == t.bounds.sessions:
 		return fmt.Errorf("more than %d sessions", t.bounds.sessions)
 	case s.born > s.used || s.used > r.at:
-		return fmt.Errorf("a session of %d was used at %d, and the snapshot is of %d", s.born, s.used, r.at)
+		return fmt.Errorf("a session created at %d was used at %d, in a snapshot of time %d", s.born, s.used, r.at)
 	case t.newest != nobody && s.used < t.all[t.newest].used:
 		return errors.New("sessions are not in the order of their use")
 	}
 	s.client = [16]byte(client)
 	if _, known := t.places[s.sessionName]; known {
-		return errors.New("a session stands twice")
+		return errors.New("duplicate session")
 	}
 	t.turn++
 	s.turn = t.turn
@@ -144,7 +144,7 @@ func (b *sessionBuilder) session(r *snapshotReader) error {
 func (b *sessionBuilder) record(r *snapshotReader) error {
 	s, t := b.current, b.table
 	if s == nil {
-		return errors.New("a result stands without its session")
+		return errors.New("a result without a session")
 	}
 	rec := record{request: r.uint(), slot: uint16(r.uintMax(store.SlotCount - 1)), status: store.Status(r.uintMax(255)),
 		flags: recordFlags(r.uintMax(255)), version: store.Version(r.uint()), number: r.int(), previousVersion: store.Version(r.uint())}
@@ -163,7 +163,7 @@ func (b *sessionBuilder) record(r *snapshotReader) error {
 		return fmt.Errorf("a previous value of %d bytes where none belongs", len(previous))
 	case rec.flags&recordBatch != 0:
 		if r.format < snapshotFull {
-			return fmt.Errorf("what a batch came to stands in format %d", r.format)
+			return fmt.Errorf("a batch result in format %d", r.format)
 		}
 		if _, err := decodeBatchResult(previous); err != nil {
 			return err

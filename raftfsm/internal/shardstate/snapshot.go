@@ -207,7 +207,7 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (rest
 	case n != headerFields(format):
 		return refuse(fmt.Errorf("header of %d fields", n))
 	case got != uint64(id):
-		return refuse(fmt.Errorf("it is of shard %d, not of %d", got, id))
+		return refuse(fmt.Errorf("it belongs to shard %d, not %d", got, id))
 	}
 	r.format = format
 	index := r.uint()
@@ -375,7 +375,7 @@ func (r *snapshotReader) item(b *store.Builder, slot int, attached bool) error {
 	it := store.Item{Key: r.bytes(), Value: r.bytes(), Version: store.Version(r.uint()), ExpiresAt: store.Time(r.int())}
 	if attached {
 		if it.Lease = r.bytes(); r.err == nil && len(it.Lease) == 0 {
-			return errors.New("an item is attached to nothing")
+			return errors.New("an item has an empty lease name")
 		}
 	}
 	if r.err != nil {
@@ -386,7 +386,7 @@ func (r *snapshotReader) item(b *store.Builder, slot int, attached bool) error {
 
 func put(b *store.Builder, slot int, it *store.Item) error {
 	if slot < 0 || int(shard.SlotOf(it.Key)) != slot {
-		return fmt.Errorf("a key of slot %d stands in slot %d", shard.SlotOf(it.Key), slot)
+		return fmt.Errorf("a key of slot %d is stored in slot %d", shard.SlotOf(it.Key), slot)
 	}
 	if err := b.Put(uint16(slot), *it); err != nil {
 		return fmt.Errorf("slot %d: %w", slot, err)
