@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 func (a *app) clockCommand() *cobra.Command {
@@ -32,7 +31,7 @@ locks lose them. This can't be undone.`, (*client.Admin).AcceptClockStep),
 	return cmd
 }
 
-func (a *app) clockDecisionCommand(name, short, long string, decide func(*client.Admin, context.Context) ([]shard.ID, error)) *cobra.Command {
+func (a *app) clockDecisionCommand(name, short, long string, decide func(*client.Admin, context.Context) (client.ClockResult, error)) *cobra.Command {
 	var c connection
 	var asJSON bool
 	cmd := &cobra.Command{Use: name, Short: short, Long: long, Example: "  ostraka cluster clock " + name, Args: cobra.NoArgs}
@@ -55,18 +54,16 @@ func (a *app) clockDecisionCommand(name, short, long string, decide func(*client
 		for _, sh := range status.Shards {
 			if sh.ClockStepMs > 0 || sh.Leader == "" {
 				return fmt.Errorf("%w: decided for %s, but shard %d has no leader or still waits; run the command again",
-					client.ErrUnavailable, counted(len(decided), "shard"), sh.ID)
+					client.ErrUnavailable, counted(len(decided.Shards), "shard"), sh.ID)
 			}
 		}
 		switch {
 		case asJSON:
-			return a.printJSON(struct {
-				Shards []shard.ID `json:"shards"`
-			}{decided})
-		case len(decided) == 0:
+			return a.printJSON(decided)
+		case len(decided.Shards) == 0:
 			return a.print("no shard waits for a decision")
 		}
-		return a.print("decided for " + counted(len(decided), "shard"))
+		return a.print("decided for " + counted(len(decided.Shards), "shard"))
 	}
 	return cmd
 }
