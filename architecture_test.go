@@ -33,7 +33,7 @@ var mayImport = map[string][]string{
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
-	"bench/internal/measure/single": {"client", "proto"},
+	"bench/internal/measure/single": {"client", "proto", "bench"},
 	// Real nodes and clients in virtual time.
 	"server/simtest": {"server", "client", "bench", "raftfsm"},
 	// A real node for users' own tests.

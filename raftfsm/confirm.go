@@ -11,7 +11,7 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// confirmer runs the confirmation rounds behind linearizable reads (raft.md "Reads"; the Raft dissertation's
+// confirmer runs the confirmation rounds behind linearizable reads (docs/decisions/0002; the Raft dissertation's
 // ReadIndex, section 6.4, with terms in place of heartbeats).
 //
 // A read is answered from a leader's memory only after a majority of the group's voters said, in answer to a

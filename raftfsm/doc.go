@@ -1,9 +1,9 @@
 // Package raftfsm replicates: it runs this node's replicas of every shard, and of the meta group, each with a raft
 // instance of its own.
 //
-// It owns the way of a write from a caller to a majority and back, the way of a linearizable read, the formats of
-// log entries and snapshots, shard time, and the periodic work of a node's replicas. It refuses to know of gRPC
-// statuses, of who asks, and of where nodes live. hashicorp/raft is imported here and in the packages below, and its
+// It owns the path of a write from a caller to a quorum and back, linearizable reads, shard time, and the periodic work
+// of a node's replicas. What is replicated is in internal/shardstate and internal/metastate. It knows nothing of gRPC
+// statuses, of who asks, or of nodes' addresses. hashicorp/raft is imported here and in the packages below, and its
 // types go no further.
 //
 //	           write                                        read
@@ -27,12 +27,11 @@
 // # What holds
 //
 //   - An error says either that nothing was done, or that the outcome is unknown (errors.go).
-//   - Nothing on the apply path reads a clock, a random source or map order (shardmachine.go).
+//   - Nothing on the apply path reads a clock, a random source or map order (internal/shardstate).
 //   - A read never uses a confirmation that was asked for before it arrived (confirm.go).
 //   - A stale state is never younger than it says (freshness.go).
 //   - What this build can't read stops the replica.
 //
-// Start reading at group.go, then proposer.go for writes and confirm.go for reads, freshness.go for stale ones and leaderlease.go for those that
-// ask nobody; watch.go leads to those who follow changes.
-// docs/raft-edges.md lists what raft leaves to us.
+// Start reading at group.go. Then proposer.go has writes, confirm.go linearizable reads, freshness.go stale reads,
+// leaderlease.go lease reads, and shardtime.go TTLs. docs/raft-edges.md lists what raft leaves to its user.
 package raftfsm

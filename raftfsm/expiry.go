@@ -17,7 +17,7 @@ import (
 //     readers up for as long as it is applied, so its size follows what the slices before it took: about reapSlice;
 //   - all slices together take ReapConfig.Share of a core, by what applying them takes here and reapEntryCost each. Every replica applies
 //     what its leader did, so a node spends that for its own shards, and as much for those of each other leader that reaps;
-//   - a shard has reapTogether slices on their way, which share a sync, and then a pause. What others felt most was a sync for each slice (docs/decisions/0033).
+//   - a shard has reapTogether slices on their way, which share a sync, and then a pause. What others felt most was a sync for each slice (docs/decisions/0035).
 //
 // Where a node is close to its memory limit they go faster: evict.go.
 

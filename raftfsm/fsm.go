@@ -15,16 +15,16 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// machine is the state that a group replicates: shardMachine holds keys, metaMachine the cluster's own state.
-// All methods but persist run on raft's FSM goroutine.
+// machine is the state that a group replicates: shardMachine holds keys, metaMachine the cluster's own state. Its
+// methods run on raft's FSM goroutine.
 type machine interface {
 	// Apply applies one command entry. An error stops the replica: it means that the entry can't be read, not
 	// that an operation was refused.
 	Apply(index uint64, data []byte) (response any, err error)
 	// freeze captures the state at index in O(slots) and returns what writes it out beside later applies.
 	freeze(index uint64) (frozen, error)
-	// Restore builds the state of a snapshot aside and swaps it in once all of it was read and checked.
-	Restore(r io.Reader) (index uint64, err error)
+	// Load builds the state of a snapshot aside and swaps it in once all of it was read and checked.
+	Load(r io.Reader) (index uint64, err error)
 }
 
 // frozen is a machine's state at one index.
@@ -36,7 +36,7 @@ type frozen interface {
 }
 
 // fsm adapts a machine to raft. It keeps the applied index itself, since raft's own moves when entries are
-// queued rather than applied (raft.md), and it is where a replica stops that met something it can't apply.
+// queued rather than applied (docs/raft-edges.md), and it is where a replica stops that met something it can't apply.
 type fsm struct {
 	machine machine
 	applied appliedIndex
@@ -127,7 +127,7 @@ func (f *fsm) load(source io.Reader) error {
 	if f.halted {
 		return ErrStopped
 	}
-	index, err := f.machine.Restore(source)
+	index, err := f.machine.Load(source)
 	if err != nil {
 		if f.running.Load() {
 			f.halted = true

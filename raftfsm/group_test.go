@@ -18,7 +18,7 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// PreVote is silently off in raft unless the transport has it (raft.md).
+// PreVote is silently off in raft unless the transport has it (docs/raft-edges.md).
 var _ raft.WithPreVote = (*transport.Facade)(nil)
 
 func TestWriteAndRead(t *testing.T) {
@@ -69,7 +69,7 @@ func TestViewsEndWithTheirStore(t *testing.T) {
 			return r
 		}
 		for name, end := range map[string]func(){
-			"another store": func() { _, m, _ := g.life(); m.Restore(bytes.NewReader(snapshotOf(t, m))) },
+			"another store": func() { _, m, _ := g.life(); m.Load(bytes.NewReader(snapshotOf(t, m))) },
 			"another life": func() {
 				if err := g.replica.restart(t.Name()); err != nil {
 					t.Fatal(err)

@@ -111,7 +111,7 @@ func replay(stores *storage.Replica, m machine) error {
 		if err != nil {
 			return err
 		}
-		_, err = m.Restore(source)
+		_, err = m.Load(source)
 		if err := errors.Join(err, source.Close()); err != nil {
 			return err
 		}

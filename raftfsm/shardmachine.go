@@ -44,9 +44,9 @@ func (m *shardMachine) Apply(index uint64, data []byte) (any, error) {
 
 func (m *shardMachine) freeze(index uint64) (frozen, error) { return m.Freeze(index), nil }
 
-// Restore implements machine.
-func (m *shardMachine) Restore(source io.Reader) (uint64, error) {
-	index, err := m.Machine.Restore(source)
+// Load implements machine.
+func (m *shardMachine) Load(source io.Reader) (uint64, error) {
+	index, err := m.Machine.Load(source)
 	if err != nil {
 		return 0, err
 	}

@@ -506,7 +506,7 @@ func TestAuditsLetGoOfTheirStore(t *testing.T) {
 			c.end(nil)
 		}
 		snapshot, before := snapshotOf(t, m), weak.Make(m.Store())
-		if _, err := m.Restore(bytes.NewReader(snapshot)); err != nil {
+		if _, err := m.Load(bytes.NewReader(snapshot)); err != nil {
 			t.Fatal(err)
 		}
 		runtime.GC()

@@ -8,12 +8,11 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Msgpack's fields, appended to a slice and read from one.
+// These functions append msgpack fields to a slice, and Reader reads them from one.
 //
-// Every write passes here once as it is proposed and once on each replica as it is applied, with thirteen fields. The
-// library's Encoder and Decoder go through an io.Writer and an io.Reader field by field, and allocate for every key and
-// value: they take 180 ns to write an operation and 340 to read it, these 50 and 40 (BenchmarkEntry). What is written is what the library writes, byte for byte,
-// and what is read is what it reads: FuzzFields compares the two.
+// Every write is encoded once and decoded on each replica. The library's Encoder and Decoder go through an io.Writer
+// and an io.Reader for each field, and allocate for every key and value. The bytes are the same as the library's:
+// FuzzFields compares the two.
 
 // Msgpack's codes, by its specification. Numbers -32..127 are their own code.
 const (
@@ -147,7 +146,7 @@ func (r *Reader) big(size int) uint64 {
 	return binary.BigEndian.Uint64(b)
 }
 
-// Int reads any whole number. One above MaxInt64 wraps around, so that uint can wrap it back.
+// Int reads any integer. One above MaxInt64 wraps around, so that Uint can wrap it back.
 func (r *Reader) Int() int64 {
 	c := r.code()
 	if c <= 0x7f || c >= 0xe0 {
@@ -206,15 +205,14 @@ func (r *Reader) Array(most int) int {
 	return int(n)
 }
 
-// Fields opens an array that must have so many.
+// Fields reads the header of an array that must have exactly so many elements.
 func (r *Reader) Fields(what string, want int) {
 	if n := r.Array(want); r.Err == nil && n != want {
 		r.Fail(fmt.Errorf("%s of %d fields, want %d", what, n, want))
 	}
 }
 
-// Bytes returns a field's bytes, nil where there are none. They are the reader's own: nothing is copied, so a claimed
-// length costs nothing.
+// Bytes returns a field's bytes, or nil if it is empty. They alias Data, so a false length allocates nothing.
 func (r *Reader) Bytes() []byte {
 	c := r.code()
 	n := uint64(0)

@@ -6,8 +6,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Unmarshal is the library's, but refuses a value in which a length says more than there can be. The library believes it: it makes a slice as long as an
-// array claims to be before it reads the first element, so that a few garbled bytes would take all memory.
+// Unmarshal is msgpack.Unmarshal, but first rejects lengths that exceed the data. The library allocates a slice of the
+// claimed length before it reads an element, so a few corrupt bytes could exhaust memory.
 func Unmarshal(data []byte, v any) error {
 	r := Reader{Data: data}
 	if r.skip(0); r.Err != nil {
@@ -65,7 +65,7 @@ func (r *Reader) skip(depth int) {
 	}
 }
 
-// Those of msgpack's codes that nothing else here reads.
+// The msgpack codes that only skip reads.
 const (
 	codeFixMap   = 0x80 // to 0x8f
 	codeExt8     = 0xc7
@@ -81,7 +81,7 @@ const (
 
 var errNested = errors.New("nested too deeply")
 
-// skipElements passes over so many values, each of which has a byte at least.
+// skipElements skips n values, each of which takes at least a byte.
 func (r *Reader) skipElements(n uint64, depth int) {
 	switch {
 	case n > uint64(r.Left()):

@@ -7,9 +7,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Changes of who holds what. Each is a function of the state and the entry alone, and leaves the state as it is where that
-// knows the change already. What contradicts the state is refused: an order that comes late, from a node that has not seen
-// what happened meanwhile, must do nothing.
+// Each change is a function of the state and the entry alone, and is idempotent. A change that contradicts the state is
+// refused, so that a late request from a node with an old view does nothing.
 
 // withReplaced gives one replica's place to a fresh id, which does not vote yet.
 func (s *ClusterState) withReplaced(ent *Entry) (*ClusterState, error) {
@@ -20,7 +19,7 @@ func (s *ClusterState) withReplaced(ent *Entry) (*ClusterState, error) {
 	return c.done()
 }
 
-// withRejoined gives fresh ids to all replicas of a node that came back without its data, and begins its next life.
+// withRejoined gives fresh ids to all replicas of a node that came back without its data, and raises its incarnation.
 func (s *ClusterState) withRejoined(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	switch {
@@ -82,7 +81,7 @@ func (s *ClusterState) withEviction(ent *Entry) (*ClusterState, error) {
 	return next, nil
 }
 
-// stateChange is the next state in the making.
+// stateChange builds the next state.
 type stateChange struct {
 	from        *ClusterState
 	meta        []Member
@@ -110,7 +109,7 @@ func (c *stateChange) done() (*ClusterState, error) {
 			changed = append(changed, s)
 		}
 	}
-	// With no shard changed too: the epoch tells of every change.
+	// Even if no shard changed: every change has an epoch of its own.
 	if next.Map, err = next.Map.WithReplicas(changed...); err != nil {
 		return nil, err
 	}
@@ -208,7 +207,7 @@ func (c *stateChange) preferredBy(node shard.NodeID) (shards int) {
 	return shards
 }
 
-// Members are a group's replicas, as the cluster wants them. ok is false for a group that it doesn't know.
+// Members returns a group's intended replicas. ok is false for an unknown group.
 func (s *ClusterState) Members(group shard.ID) (members []Member, ok bool) {
 	if group == shard.MetaGroup {
 		return s.Meta, true
@@ -254,19 +253,19 @@ func (s *ClusterState) GroupsOn(node shard.NodeID) (groups []shard.ID) {
 	return groups
 }
 
-// Survivor is who goes on with a group after a recovery.
+// Survivor is the replica from which a group is recovered.
 type Survivor struct {
 	Node shard.NodeID
 	// Replica holds what is left of the group; 0: nothing is left, and a fresh one begins empty.
 	Replica shard.ReplicaID
 }
 
-// Recovered is the state of a cluster that is rebuilt from survivors, under another cluster id: each group has one voter, the
-// survivor under the id that it has, and fresh ids, without a vote, in the place of all its other replicas. Nodes that are not
-// among the survivors begin another life. Every group must have a survivor.
+// Recovered returns the state of a cluster rebuilt from survivors, under a new cluster id. Each group has one voter,
+// its survivor, and non-voters with fresh ids in place of the other replicas. Nodes that are not in nodes get a new
+// incarnation. Every group must have a survivor.
 //
-// This state may be older than the replicas: survivors may have ids that it has not heard of. newest is the highest that is
-// known to have been given out, so that none is given out again.
+// s may be older than the replicas. newest is the highest replica id known to have been assigned, so that none is
+// reused.
 func (s *ClusterState) Recovered(clusterID string, survivors map[shard.ID]Survivor, nodes []shard.NodeID, newest shard.ReplicaID) (*ClusterState, error) {
 	c := s.change()
 	c.nextReplica = max(c.nextReplica, newest+1)
@@ -307,7 +306,7 @@ func (s *ClusterState) Recovered(clusterID string, survivors map[shard.ID]Surviv
 	return next, nil
 }
 
-// recovered is what becomes of a group's member: the only voter on the survivor's node, a fresh one without a vote elsewhere.
+// recovered makes a member the only voter if it is on the survivor's node, and else a fresh non-voter.
 func (c *stateChange) recovered(m Member, who Survivor) Member {
 	m.Voter = m.Node == who.Node
 	if m.Replica = who.Replica; !m.Voter || who.Replica == 0 {

@@ -91,7 +91,7 @@ func TestSetEviction(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := NewMachine(func() {})
-	if _, err := other.Restore(&snapshot); err != nil || other.state.Load().Eviction != EvictTTL {
+	if _, err := other.Load(&snapshot); err != nil || other.state.Load().Eviction != EvictTTL {
 		t.Errorf("restored: %v, %+v", err, other.state.Load())
 	}
 	data, err := Encode(&Entry{Kind: KindEviction, Eviction: EvictTTL + 1})
@@ -300,7 +300,7 @@ func TestMetaSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	restored := NewMachine(func() {})
-	index, err := restored.Restore(&b)
+	index, err := restored.Load(&b)
 	if err != nil || index != 7 {
 		t.Fatalf("index %d, %v", index, err)
 	}

@@ -7,8 +7,8 @@ type Eviction uint8
 
 const (
 	EvictNone Eviction = iota // writes are refused at the limit
-	EvictLRU                  // of some keys at random, those that were not used for longest
-	EvictTTL                  // only keys that expire, those first that do so next
+	EvictLRU                  // the least recently used of a random sample
+	EvictTTL                  // only keys with a TTL, the earliest deadline first
 )
 
 var evictionNames = [...]string{EvictNone: "none", EvictLRU: "lru", EvictTTL: "ttl"}

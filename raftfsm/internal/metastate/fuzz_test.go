@@ -37,7 +37,7 @@ func metaSnapshot(t testing.TB, m *Machine) (once, twice []byte) {
 	}
 	once = write(m)
 	restored := NewMachine(func() {})
-	if index, err := restored.Restore(bytes.NewReader(once)); err != nil || index != 7 {
+	if index, err := restored.Load(bytes.NewReader(once)); err != nil || index != 7 {
 		t.Fatalf("its snapshot was read up to %d: %v", index, err)
 	}
 	return once, write(restored)
@@ -102,7 +102,7 @@ func FuzzMetaSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := NewMachine(func() {})
 		var err error
-		boundedAllocation(t, len(data), func() { _, err = m.Restore(bytes.NewReader(data)) })
+		boundedAllocation(t, len(data), func() { _, err = m.Load(bytes.NewReader(data)) })
 		switch {
 		case err != nil && !errors.Is(err, codec.ErrBadSnapshot):
 			t.Errorf("untyped error: %v", err)

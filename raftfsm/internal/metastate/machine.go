@@ -38,12 +38,12 @@ type ClusterState struct {
 // FormatLevel is the highest level this build reads and writes.
 //
 //	1  the first
-//	2  writes with sessions: entries of ops and snapshots in format 2 (entry.go, snapshot.go)
-//	3  ops with more to say: entries of ops and snapshots in format 3; the entries that raise the level, and that set the policy of eviction
-//	4  shard time follows the wall clock: clock entries and snapshots in format 4 (shardtime.go)
+//	2  sessions: shard entries and snapshots in format 2
+//	3  batches, leases and eviction: shard entries and snapshots in format 3, KindRaise and KindEviction
+//	4  shard time follows the wall clock: clock entries and shard snapshots in format 4
 const FormatLevel = 4
 
-// The first levels at which writes may carry sessions, do several things at once, and attach keys to leases, and at which keys may be evicted.
+// The first levels with sessions, atomic batches, leases and eviction.
 const (
 	SessionsLevel = 2
 	BatchesLevel  = 3
@@ -70,9 +70,8 @@ const (
 	KindEviction metaKind = 7
 )
 
-// changes are the kinds of entries that make the next state of the one before. A build that doesn't know a kind stops at it. All
-// but the last two were there before the first release, and need no higher format level than 1; metaRaise is written once every node
-// supports level 3 at least, which came with it, and metaEviction once that is the cluster's.
+// changes maps each kind of entry to its effect. A build stops at a kind it doesn't know, so KindRaise is written only
+// once every node supports level 3, and KindEviction once the cluster is at level 3.
 var changes = map[metaKind]func(*ClusterState, *Entry) (*ClusterState, error){
 	KindSetNode:  (*ClusterState).withNode,
 	KindReplace:  (*ClusterState).withReplaced,
@@ -82,19 +81,20 @@ var changes = map[metaKind]func(*ClusterState, *Entry) (*ClusterState, error){
 	KindEviction: (*ClusterState).withEviction,
 }
 
+// Entry is a log entry of the meta group. Which fields it uses depends on Kind.
 type Entry struct {
 	Format  uint8        `msgpack:"f"`
 	Kind    metaKind     `msgpack:"k"`
 	Node    shard.NodeID `msgpack:"n,omitempty"`
 	Address string       `msgpack:"a,omitempty"`
-	// Incarnation is a node's: with metaSetNode the one in which it has the address, with metaRejoin the one it is known in.
+	// Incarnation is the node's: with KindSetNode the one that has the address, with KindRejoin the one expected.
 	Incarnation uint64 `msgpack:"i,omitempty"`
 	// Group and Replica name the replica that is replaced, or was promoted.
 	Group   shard.ID        `msgpack:"g,omitempty"`
 	Replica shard.ReplicaID `msgpack:"r,omitempty"`
-	// Level is the format level from now on, with metaRaise.
+	// Level is the new format level, with KindRaise.
 	Level uint32 `msgpack:"l,omitempty"`
-	// Eviction is the policy from now on, with metaEviction.
+	// Eviction is the new policy, with KindEviction.
 	Eviction Eviction      `msgpack:"v,omitempty"`
 	Record   *stateRecord  `msgpack:"s,omitempty"`
 	State    *ClusterState `msgpack:"-"`
@@ -136,6 +136,7 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	return &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta, NextReplica: r.NextReplica, Eviction: r.Eviction}, nil
 }
 
+// Encode returns an entry's bytes.
 func Encode(ent *Entry) ([]byte, error) {
 	out := *ent
 	out.Format = metaFormat
@@ -175,9 +176,11 @@ type Machine struct {
 	changed func()
 }
 
+// NewMachine returns a machine without a state. It calls changed after each change.
 func NewMachine(changed func()) *Machine { return &Machine{changed: changed} }
 
-// Apply implements machine. A refused change is the response, an error of type ErrBadMeta.
+// Apply applies an entry. If the change is refused, the response is an error that wraps ErrBadMeta. The error result
+// means that the entry is unreadable, and the replica must stop.
 func (m *Machine) Apply(_ uint64, data []byte) (any, error) {
 	ent, err := decodeMetaEntry(data)
 	if err != nil {
@@ -218,7 +221,7 @@ func (s *ClusterState) With(ent *Entry) (*ClusterState, error) {
 	return next, nil
 }
 
-// withNode returns the state with a node's newer address, or the same state where it knows that or a newer one.
+// withNode records a node's address, unless the state has that incarnation or a newer one.
 func (s *ClusterState) withNode(ent *Entry) (*ClusterState, error) {
 	node, ok := s.Map.Node(ent.Node)
 	if !ok {
@@ -242,7 +245,7 @@ func (m *Machine) set(s *ClusterState) {
 	m.changed()
 }
 
-// Snapshot implements frozen.
+// Snapshot is a state at one index, ready to be written.
 type Snapshot struct{ record *stateRecord }
 
 // Freeze returns the state as the snapshot at an index.
@@ -259,8 +262,8 @@ func (f Snapshot) Release() {}
 // take far less.
 const metaSnapshotBytesMax = 64 << 20
 
-// Restore implements machine.
-func (m *Machine) Restore(source io.Reader) (uint64, error) {
+// Load replaces the state with that of a snapshot, and returns its index.
+func (m *Machine) Load(source io.Reader) (uint64, error) {
 	data, err := io.ReadAll(io.LimitReader(source, metaSnapshotBytesMax+1))
 	if err != nil {
 		return 0, err

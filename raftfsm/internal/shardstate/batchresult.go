@@ -8,17 +8,17 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// What a batch came to, as a session keeps it for a repetition; msgpack:
+// A session keeps a batch's result for a retry, as msgpack:
 //
 //	[unmet + 1, failed + 1, [result, …]]        result = [status, flags, version, number, previous version, previous]
 //
-// flags are those of a session's results: recordExisted, recordHasPrevious. It stands in snapshots, from format 3 on.
+// flags are recordExisted and recordHasPrevious. Snapshots have it from format 3 on.
 const (
 	batchResultFields = 3
 	opResultFields    = 6
 )
 
-// encodeBatchResult gives up, with false, once that would be longer than bytesMax.
+// encodeBatchResult returns false if the encoding would exceed bytesMax.
 func encodeBatchResult(did *store.BatchResult, bytesMax int) (b []byte, ok bool) {
 	b = codec.AppendArray(nil, batchResultFields)
 	b = codec.AppendUint(b, uint64(did.Unmet+1))
@@ -69,8 +69,8 @@ func decodeBatchResult(data []byte) (*store.BatchResult, error) {
 	return did, nil
 }
 
-// answers reports whether a result that is known can be an op's. It can't where a client gives a batch's number to another operation, or that
-// of another operation to a batch: the server would look for results that are not there.
+// answers reports whether a kept result fits an op. It does not if a client reuses a request number for another kind of
+// operation: the server would look for results that are not there.
 func answers(r *store.Result, op *store.Op) bool {
 	did := r.Batch
 	if did == nil || op.Batch == nil {

@@ -5,7 +5,7 @@
 // the same state on every replica. A tool can therefore read a shard's files with this package alone.
 //
 //	Encoder ─► entry bytes ─► Machine.Apply ─► sessions ─► store.Store
-//	                          Machine.Freeze ─► Snapshot.Persist ─► bytes ─► Machine.Restore
+//	                          Machine.Freeze ─► Snapshot.Persist ─► bytes ─► Machine.Load
 //
 // Start reading at machine.go. entry.go and snapshot.go draw the formats, and session.go explains how a retried write
 // is applied once.

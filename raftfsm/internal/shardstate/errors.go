@@ -8,17 +8,17 @@ import (
 )
 
 var (
-	// ErrSessionUnknown: the write is of a session that the shard doesn't know, or not any more. This sending was not done;
-	// whether an earlier one was is not known. It is told as a *SessionUnknownError, which says when a new one may be born.
+	// ErrSessionUnknown: the shard does not know the write's session. This attempt was not applied; an earlier one may
+	// have been. It is returned as a *SessionUnknownError, which has the time for a new session.
 	ErrSessionUnknown = errors.New("the session is unknown or has expired")
-	// ErrResultForgotten: this sending was not done; an earlier one may have been: it is too long ago for the shard to know.
+	// ErrResultForgotten: this attempt was not applied; an earlier one may have been, but its result is no longer kept.
 	ErrResultForgotten = errors.New("the result of the write's earlier attempt is no longer kept")
 )
 
 // SessionUnknownError is ErrSessionUnknown together with the shard's time.
 type SessionUnknownError struct {
 	Now store.Time
-	// Resent: an earlier sending may have been done, by this one's own word.
+	// Resent: the write said that it is a retry.
 	Resent bool
 }
 

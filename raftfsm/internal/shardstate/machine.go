@@ -15,12 +15,12 @@ import (
 
 // Machine is the replicated state of one shard: its store, its sessions and the offset of its time.
 //
-// Apply, Freeze and Restore run on one goroutine. Store, Offset, History and Reached may be called from any.
+// Apply, Freeze and Load run on one goroutine. Store, Offset, History and Reached may be called from any.
 type Machine struct {
 	shard shard.ID
 	// replica is used by known-bad builds alone: see knownbad.ApplyOrder and knownbad.MemoryBit.
 	replica shard.ReplicaID
-	// store is behind a pointer because Restore builds another aside and swaps it in.
+	// store is behind a pointer because Load builds another aside and swaps it in.
 	store    atomic.Pointer[store.Store]
 	offset   atomic.Pointer[store.Time]
 	reached  atomic.Uint64
@@ -39,9 +39,9 @@ type foundSession struct {
 	looked    bool
 }
 
-// formatLimits are what a replica applies whatever its node's configuration says: replicas with different
-// limits would come to differ. The limits that users set are checked before an op is proposed, and for what
-// only applying can tell (the length after an append) the leader stamps its limit into the op.
+// formatLimits are what every replica applies, whatever its node's configuration: replicas with different limits would
+// diverge. Configured limits are checked before an op is proposed. For what only applying can tell, the length after an
+// append, the leader puts its limit into the op.
 var formatLimits = store.MaxLimits()
 
 // New returns the empty machine of a shard's replica.
@@ -57,7 +57,7 @@ func (m *Machine) KeepHistory(bytes int) {
 	m.swap(m.store.Load(), m.sessions)
 }
 
-// Store returns the current store. Restore replaces it.
+// Store returns the current store. Load replaces it.
 func (m *Machine) Store() *store.Store { return m.store.Load() }
 
 // Offset is the wall clock minus shard time, as the last clock entry gave it; nil: there was none yet.
@@ -79,10 +79,10 @@ func (m *Machine) swap(s *store.Store, sessions *sessionTable) {
 	m.sessions = sessions
 }
 
-// entries are used again by all machines, for the sake of their lists of operations.
+// entries are pooled for the sake of their slices.
 var entries = sync.Pool{New: func() any { return new(Entry) }}
 
-// release gives an entry back. It lets go of the log's bytes, which keys and values are.
+// release returns an entry to the pool, without the keys and values, which alias the log's bytes.
 func (ent *Entry) release() {
 	clear(ent.Ops)
 	*ent = Entry{Ops: ent.Ops[:0], Sessions: ent.Sessions[:0]}
@@ -91,7 +91,7 @@ func (ent *Entry) release() {
 
 // Results is the response to an entry of ops.
 type Results struct {
-	// All has one for each, in order.
+	// All has one result for each op, in order.
 	All []store.Result
 	// refused says which of them were not applied, and have no result; nil: all were.
 	refused []refusal
@@ -209,8 +209,8 @@ func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *sto
 	m.flipBit(s, op.Key)
 }
 
-// CrossSlot names two keys of a batch that are not of one slot, if there are any. Such a batch is invalid: a slot may move to
-// another shard, and a batch must not be torn by that.
+// CrossSlot returns two keys of a batch that are in different slots, if there are any. Such a batch is invalid: a slot
+// may move to another shard, and that must not split a batch.
 func CrossSlot(b *store.Batch) (first, other []byte, crosses bool) {
 	first = b.FirstKey()
 	slot := shard.SlotOf(first)
@@ -223,7 +223,7 @@ func CrossSlot(b *store.Batch) (first, other []byte, crosses bool) {
 	return first, other, crosses
 }
 
-// warm finds the slots of the next operations, and lets the store get ready for them.
+// warm computes the slots of the next operations, and prefetches their keys.
 func warm(s *store.Store, ops []SessionOp, places *[store.WarmMax]store.Place) {
 	ops = ops[:min(len(ops), store.WarmMax)]
 	for i := range ops {
@@ -235,7 +235,7 @@ func warm(s *store.Store, ops []SessionOp, places *[store.WarmMax]store.Place) {
 	}
 }
 
-// applyOnce applies a write of a session, unless that was done before.
+// applyOnce applies a write of a session, unless it was applied before.
 func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint16, result *store.Result) refusal {
 	t := m.sessions
 	f := &m.found[op.row]
@@ -261,7 +261,7 @@ func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint
 		return notRefused
 	}
 	m.applyOp(s, slot, &op.Op, result)
-	// A slot that is another shard's was not asked: the write goes on to that one.
+	// A write to another shard's slot leaves no record: it is retried there.
 	if result.Status != store.StatusNotOwned {
 		t.keep(f.session, at, op.Session.Request, slot, result)
 		f.evictions = t.evictions // it may have made others go, not this one

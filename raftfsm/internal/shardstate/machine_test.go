@@ -76,7 +76,7 @@ func (h *machineHarness) run(t *testing.T, d *datadriven.TestData) string {
 		h.written = out.Bytes()
 		return ""
 	case "restore":
-		index, err := h.m.Restore(bytes.NewReader(h.written))
+		index, err := h.m.Load(bytes.NewReader(h.written))
 		if err != nil {
 			return err.Error()
 		}
@@ -249,7 +249,7 @@ func TestShardMachinesAgree(t *testing.T) {
 				t.Fatal(err)
 			}
 			f.Release()
-			if got, err := b.Restore(&out); err != nil || got != index {
+			if got, err := b.Load(&out); err != nil || got != index {
 				t.Fatalf("restored at %d: %v, want %d", got, err, index)
 			}
 		}
@@ -296,7 +296,7 @@ func TestSnapshotRefuses(t *testing.T) {
 	before := m.store.Load()
 	refused := func(name string, data []byte) {
 		t.Helper()
-		if _, err := m.Restore(bytes.NewReader(data)); !errors.Is(err, codec.ErrBadSnapshot) {
+		if _, err := m.Load(bytes.NewReader(data)); !errors.Is(err, codec.ErrBadSnapshot) {
 			t.Errorf("%s: %v, want codec.ErrBadSnapshot", name, err)
 		}
 		if m.store.Load() != before {
@@ -308,10 +308,10 @@ func TestSnapshotRefuses(t *testing.T) {
 	}
 	refused("bytes after the end", append(bytes.Clone(whole), 0))
 	other := New(2, 0)
-	if _, err := other.Restore(bytes.NewReader(whole)); !errors.Is(err, codec.ErrBadSnapshot) {
+	if _, err := other.Load(bytes.NewReader(whole)); !errors.Is(err, codec.ErrBadSnapshot) {
 		t.Errorf("another shard's snapshot: %v", err)
 	}
-	if _, err := m.Restore(bytes.NewReader(whole)); err != nil {
+	if _, err := m.Load(bytes.NewReader(whole)); err != nil {
 		t.Errorf("the whole snapshot: %v", err)
 	}
 }
@@ -343,7 +343,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := New(1, 0)
 		err := error(nil)
-		if _, err = m.Restore(bytes.NewReader(data)); err != nil && !errors.Is(err, codec.ErrBadSnapshot) {
+		if _, err = m.Load(bytes.NewReader(data)); err != nil && !errors.Is(err, codec.ErrBadSnapshot) {
 			t.Fatalf("untyped error: %v", err)
 		}
 		if err != nil {
@@ -403,7 +403,7 @@ func TestSnapshotInPieces(t *testing.T) {
 		"by 100": chunks{bytes.NewReader(whole), 100}, "by 5000": chunks{bytes.NewReader(whole), 5000},
 	} {
 		restored := New(1, 0)
-		if _, err := restored.Restore(source); err != nil {
+		if _, err := restored.Load(source); err != nil {
 			t.Errorf("%s: %v", name, err)
 		} else if restored.Store().Stats() != s.Stats() || !bytes.Equal(tableOf(t, restored), whole) {
 			t.Errorf("%s: another state", name)

@@ -6,65 +6,62 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// Sessions make a write that is sent again be done once. A client that did not hear what became of a write sends it again
-// under the same number; the machine has kept the result of the first, and gives that out instead of doing it twice.
+// Sessions make retries safe. A client that gets no response retries with the same request number, and the machine
+// returns the result it kept instead of applying the write twice.
 //
-// A session is one client's with one shard. It is named by the client's id and by when it was born: the shard's time, as
-// some replica had applied it, when the client first asked. Nobody opens one: the first write that names it does.
-// That is safe although the table forgets sessions, because of the horizon, which is not below when any forgotten one was
-// last used. A session was used at its birth at the earliest; so one born after the horizon was never forgotten, and if the
-// table doesn't know it, none of its writes was ever done. One born at or before the horizon may have been forgotten: its
-// writes are refused, and the client must not take the refusal for "not done" unless it knows that by itself. So are those of
-// a session born in the shard's future: what a replica has applied is committed, and time never goes back, so that nobody can
-// have told of it, but a shard that has lost its end since (ostraka recover) or a liar, who would push the horizon on.
+// A session is between one client and one shard. It is named by the client's id and its birth: the shard time that some
+// replica had applied when the client first asked. The first write that names a session opens it. The table evicts
+// sessions, and the horizon makes that safe: it is at least the last use of every evicted session. A session born after
+// the horizon was never evicted, so if the table doesn't have it, none of its writes was applied. One born at or before
+// the horizon may have been: its writes are refused, and the client must not read that as "not applied". So are those
+// of a session born in the shard's future, which no replica can have reported unless the shard lost entries (ostraka
+// recover), and which would push the horizon forward.
 //
 //	born  …………… used ………… used            born ………… used
 //	 │   session A       │                  │  session B
 //	─┴───────────────────┴──────────────────┴─────────────► shard time
-//	                     ▲ A is forgotten: the horizon moves here, and stays though it may be reached again by others
+//	                     ▲ A is evicted: the horizon moves here
 //
-// Within a session writes are told apart by their numbers, and three bounds say what has become of one:
+// Within a session, two bounds and the kept results say what became of a request number:
 //
 //	         forgotten            highest
 //	            │                    │
 //	 ───────────┼──●──●─────●──●─●───●······►  number        ● a result that is kept
 //	     ▲         ▲
 //	     │         lowest: the client waits for nothing below
-//	     refused: was it done? Nobody knows any more
+//	     refused: it may or may not have been applied
 //
-//   - below lowest: it comes too late, its caller has gone. Refused.
-//   - up to forgotten: results were dropped for want of room. Refused, unless it is one of those kept.
-//   - kept: its result is given out again, and nothing is done.
-//   - any other was never done: it is done now, and its result kept.
+//   - below lowest: nobody waits for it. Refused.
+//   - up to forgotten: results were dropped for space. Refused, unless it is one of those kept.
+//   - kept: its result is returned again.
+//   - any other was never applied: it is applied now, and its result kept.
 //
-// All of this is part of the replicated state: it depends on entries and on nothing else, and stands in snapshots.
+// All of this is replicated state: it depends on entries alone, and is part of snapshots.
 
 // sessionBounds bound a shard's sessions.
 type sessionBounds struct {
-	// sessions of a shard: the one that has not been used for longest makes room.
+	// sessions per shard: the least recently used is evicted.
 	sessions int
-	// idle is how long, in shard time, a session is kept that is not used.
+	// idle is how long an unused session is kept, in shard time.
 	idle store.Time
-	// records, results that is, of one session: the lowest number makes room.
+	// records per session: the lowest number is dropped.
 	records int
-	// bytes that all results of a shard take together, recordBytes for each and the previous values: sessions that have not
-	// been used for longest make room, or the lowest numbers of the only one.
+	// bytes of all records of a shard, previous values included: the least recently used sessions are evicted, or the
+	// lowest numbers of the only one.
 	bytes int
-	// previous is the largest previous value that is kept with a result, or all that a batch answers, in bytes. Of a write that brings
-	// back more it is known later that it was done, but not what it answered.
+	// previous is the largest previous value or batch result that is kept, in bytes. For a larger one the record says
+	// that the write was applied, but not its result.
 	previous int
 }
 
-// formatBounds are those in use. They are part of the formats: replicas with different ones would come to differ. A session
-// keeps as many results as a stream may carry unanswered calls (server.pipelineCallsMax): a client that waits for its answers
-// can hardly have more under way.
+// formatBounds are part of the formats: replicas with different bounds would diverge. A session keeps as many results
+// as a pipeline may have calls in flight.
 var formatBounds = sessionBounds{sessions: 1 << 16, idle: 60 * 60 * 1000, records: 1 << 14, bytes: 16 << 20, previous: 64 << 10}
 
-// agedAtOnce bounds how many idle sessions one entry lets go.
+// agedAtOnce bounds how many idle sessions one entry evicts.
 const agedAtOnce = 64
 
-// A session that is not used for trimAfter gives back the room of more than trimRecords records that it doesn't need.
-// Of use to this process only: replicas may differ in that.
+// A session unused for trimAfter releases spare capacity beyond trimRecords. This is not replicated state.
 const (
 	trimAfter   = store.Time(10 * 1000)
 	trimRecords = 32
@@ -75,9 +72,9 @@ type refusal uint8
 
 const (
 	notRefused refusal = iota
-	// refusedUnknown: the session may have been forgotten, or is born in the shard's future: the shard is not what it was.
+	// refusedUnknown: the session may have been evicted, or was born in the shard's future.
 	refusedUnknown
-	// refusedForgotten: whether the write was done before is not known any more, or nobody waits for it.
+	// refusedForgotten: the result is no longer kept, or nobody waits for it.
 	refusedForgotten
 )
 
@@ -98,27 +95,26 @@ type sessionName struct {
 	born   store.Time
 }
 
-// session is one session's state. The table changes it in place unless a snapshot that is being written has it, in which
-// case the table goes on with a copy (own).
+// session is one session's state. The table copies it on write while a snapshot has it (own).
 type session struct {
 	sessionName
-	// used is the shard time of the last entry with a write of it, born <= used. turn orders uses, also within one time.
+	// used is the shard time of its last write, born <= used. turn orders uses within one time.
 	used store.Time
 	turn uint64
 	// lowest is the lowest number that the client waits for; no record is below it.
 	lowest uint64
-	// forgotten is the highest number whose record was dropped for want of room; no record is at or below it.
+	// forgotten is the highest number whose record was dropped for space; no record is at or below it.
 	forgotten uint64
-	// records are results by ascending number, from first on; what is before first is room.
+	// records are results by ascending number, from index first on.
 	records []record
 	first   int
-	// previous holds the previous values of records that have one, and what batches came to, by number.
+	// previous holds previous values and batch results, by number.
 	previous map[uint64][]byte
 	// generation is the table's when this copy was made.
 	generation uint32
 }
 
-// record is what a write came to. It holds no pointers: there may be many, and nobody looks at most of them.
+// record is a write's result. It has no pointers, since there may be many.
 type record struct {
 	request         uint64
 	version         store.Version
@@ -174,7 +170,7 @@ func (s *session) result(r *record) store.Result {
 	return result
 }
 
-// extra holds where session.previous has something for the record.
+// extra reports whether session.previous has an item for the record.
 func (f recordFlags) extra() bool { return f&(recordHasPrevious|recordBatch) != 0 }
 
 // insert adds a record at its place among those kept.
@@ -186,7 +182,7 @@ func (s *session) insert(at int, r record) {
 	s.records = slices.Insert(s.records, s.first+at, r)
 }
 
-// drop lets the lowest n records go, and returns what they counted.
+// drop removes the lowest n records, and returns their bytes.
 func (s *session) drop(n int) (bytes int) {
 	for i := range s.kept()[:n] {
 		r := &s.kept()[i]
@@ -212,10 +208,9 @@ func (s *session) bytesOf(r *record) int {
 // nobody stands for no session in the table's lists.
 const nobody = -1
 
-// sessionTable is the sessions of a shard. Raft's FSM goroutine only, but for what freeze returns.
+// sessionTable holds a shard's sessions. Only what freeze returns may be used from another goroutine.
 //
-// Sessions stand at places of parallel lists, so that freeze copies one list of pointers, whatever they hold. The places
-// are linked from the one not used for longest to the one used last.
+// Sessions are kept in parallel slices, so that freeze copies one slice of pointers. They are linked in order of use.
 type sessionTable struct {
 	bounds       sessionBounds
 	places       map[sessionName]int32
@@ -232,11 +227,11 @@ type sessionTable struct {
 	records int
 	// turn counts uses.
 	turn uint64
-	// generation counts freezes: sessions of an earlier one may be in a snapshot's hands.
+	// generation counts freezes: a snapshot may hold sessions of an earlier generation.
 	generation uint32
 	// evictions counts forgotten sessions: one that was found before the last of them may be gone.
 	evictions uint64
-	// trimmed is the place that was looked at last for room to give back.
+	// trimmed is the place that trim looked at last.
 	trimmed int
 }
 
@@ -267,7 +262,7 @@ func (t *sessionTable) linkNewest(p int32) {
 	t.newest = p
 }
 
-// own returns the session at a place to be changed: a copy where a snapshot may have it.
+// own returns the session at a place for modification, copying it if a snapshot may hold it.
 func (t *sessionTable) own(p int32) *session {
 	s := t.all[p]
 	if s.generation != t.generation {
@@ -286,7 +281,7 @@ func (t *sessionTable) own(p int32) *session {
 	return s
 }
 
-// use finds the session of a write, or begins it, and notes that it was used now. lowest is what the write says of the client.
+// use finds or opens a write's session, and marks it as used now. lowest is the client's lowest unanswered number.
 func (t *sessionTable) use(name sessionName, lowest uint64, now store.Time) (*session, refusal) {
 	p, known := t.places[name]
 	switch {
@@ -335,13 +330,13 @@ func (t *sessionTable) open(s *session) int32 {
 	return p
 }
 
-// has reports whether a session that was in use is so still.
+// has reports whether a session is still in the table.
 func (t *sessionTable) has(s *session) bool {
 	_, known := t.places[s.sessionName]
 	return known
 }
 
-// drop lets a session's lowest n records go.
+// drop removes a session's lowest n records.
 func (t *sessionTable) drop(s *session, n int) {
 	t.bytes -= s.drop(n)
 	t.records -= n
@@ -362,8 +357,8 @@ func (t *sessionTable) evict(p int32) {
 	t.evictions++
 }
 
-// lookUp says what is known of a write of a session in use. done is its record, if that is there. Else, without a refusal, it was never
-// done, and its result is to be kept at that place.
+// lookUp returns a request's record, if it is kept. If there is neither a record nor a refusal, the write was never
+// applied, and its result belongs at index at.
 func (t *sessionTable) lookUp(s *session, request uint64) (done *record, at int, refused refusal) {
 	at, found := s.find(request)
 	switch {
@@ -381,8 +376,8 @@ func (t *sessionTable) lookUp(s *session, request uint64) (done *record, at int,
 	return nil, at, notRefused
 }
 
-// keep adds the result of a write at the place that lookUp named, and makes room: first of the session's own records, then
-// by forgetting sessions that have not been used for long.
+// keep adds a result at the index that lookUp returned, and enforces the bounds: first on the session's own records,
+// then by evicting the least recently used sessions.
 func (t *sessionTable) keep(s *session, at int, request uint64, slot uint16, result *store.Result) {
 	r := record{request: request, version: result.Version, number: result.Number, previousVersion: result.PreviousVersion,
 		slot: slot, status: result.Status}
@@ -424,20 +419,20 @@ func (t *sessionTable) keep(s *session, at int, request uint64, slot uint16, res
 	}
 }
 
-// forget drops a session's lowest record for want of room.
+// forget drops a session's lowest record for space.
 func (t *sessionTable) forget(s *session) {
 	s.forgotten = max(s.forgotten, s.kept()[0].request)
 	t.drop(s, 1)
 }
 
-// age forgets sessions that have not been used for too long, a few at once.
+// age evicts idle sessions, a few per call.
 func (t *sessionTable) age(now store.Time) {
 	for n := 0; n < agedAtOnce && t.oldest != nobody && t.all[t.oldest].used < now-t.bounds.idle; n++ {
 		t.evict(t.oldest)
 	}
 }
 
-// trim looks at one session after the other, one a call, for room to give back.
+// trim releases the spare capacity of one session per call.
 func (t *sessionTable) trim(now store.Time) {
 	if len(t.all) == 0 {
 		return

@@ -222,7 +222,7 @@ func TestSessionsAgainstAModel(t *testing.T) {
 				}
 				frozen.Release()
 				frozen = nil
-				if got, err := machines[1].Restore(&out); err != nil || got != frozenAt {
+				if got, err := machines[1].Load(&out); err != nil || got != frozenAt {
 					t.Fatalf("restored at %d: %v, want %d", got, err, frozenAt)
 				}
 				for _, ent := range since {
@@ -444,7 +444,7 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 	}
 	whole := tableOf(t, f.m)
 	other := New(1, 0)
-	if _, err := other.Restore(bytes.NewReader(whole)); err != nil {
+	if _, err := other.Load(bytes.NewReader(whole)); err != nil {
 		t.Fatal(err)
 	}
 	checkTable(t, other.sessions)
@@ -573,7 +573,7 @@ func TestPreviousValuesAreBoundedWithinAnEntry(t *testing.T) {
 		t.Errorf("refused: %v", r.refused)
 	}
 	checkTable(t, f.m.sessions)
-	if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, f.m))); err != nil {
+	if _, err := New(1, 0).Load(bytes.NewReader(tableOf(t, f.m))); err != nil {
 		t.Errorf("its snapshot: %v", err)
 	}
 	if r := f.apply(&Entry{Kind: KindOps, Ops: []SessionOp{swap(2, 2)}}); r.Err(0, 1) != nil || len(r.All[0].Previous) != len(value) {
@@ -652,7 +652,7 @@ func TestSnapshotWithoutSessionsIsPlain(t *testing.T) {
 	if leased := tableOf(t, f.m); leased[1] != snapshotFull {
 		t.Errorf("format %d with a lease", leased[1])
 	}
-	if _, err := f.m.Restore(bytes.NewReader(plain)); err != nil || len(f.m.sessions.places) != 0 {
+	if _, err := f.m.Load(bytes.NewReader(plain)); err != nil || len(f.m.sessions.places) != 0 {
 		t.Errorf("after the plain snapshot: %d sessions, %v", len(f.m.sessions.places), err)
 	}
 }
@@ -696,7 +696,7 @@ func TestSnapshotRefusesSessions(t *testing.T) {
 		m := newRestored(t, tableOf(t, f.m))
 		m.sessions = good()
 		spoil(m.sessions)
-		if _, err := New(1, 0).Restore(bytes.NewReader(tableOf(t, m))); !errors.Is(err, codec.ErrBadSnapshot) {
+		if _, err := New(1, 0).Load(bytes.NewReader(tableOf(t, m))); !errors.Is(err, codec.ErrBadSnapshot) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -706,7 +706,7 @@ func TestSnapshotRefusesSessions(t *testing.T) {
 func newRestored(t *testing.T, snapshot []byte) *Machine {
 	t.Helper()
 	m := New(1, 0)
-	if _, err := m.Restore(bytes.NewReader(snapshot)); err != nil {
+	if _, err := m.Load(bytes.NewReader(snapshot)); err != nil {
 		t.Fatal(err)
 	}
 	return m

@@ -10,15 +10,15 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// A snapshot's sessions, in the order in which they were used last; see snapshot.go for what stands around them.
+// A snapshot's sessions, least recently used first; snapshot.go has the rest of the format.
 //
 //	[tagSessions, horizon]
 //	[tagSession, client, born, used, lowest, forgotten]         for each session, the one used last at the end:
 //	  [tagRecord, request, slot, status, flags, version, number, previous version, previous]
 //	                                                               its results, by ascending request
 //
-// A result names its slot, so that it can move with that. Its previous value is empty unless the flags say that there is one, or, in
-// format 3, that it is what a batch came to (batchresult.go).
+// A result names its slot, so that it can move with the slot. previous is empty unless the flags say that it is a
+// previous value or, from format 3 on, a batch result (batchresult.go).
 const (
 	sessionsFields = 2
 	sessionFields  = 6
@@ -38,10 +38,10 @@ func (t *sessionTable) freeze() frozenSessions {
 	return frozenSessions{horizon: t.horizon, all: slices.Clone(t.all), sessions: len(t.places), records: t.records}
 }
 
-// none holds for a shard that never had a session, whose snapshot needs not speak of them.
+// none reports whether the shard never had a session.
 func (f *frozenSessions) none() bool { return f.sessions == 0 && f.horizon == 0 }
 
-// format is the lowest that has room for these sessions.
+// format is the lowest snapshot format that can hold these sessions.
 func (f *frozenSessions) format() uint64 {
 	if f.none() {
 		return snapshotPlain
@@ -83,7 +83,7 @@ func (f *frozenSessions) write(w *codec.Writer) {
 	}
 }
 
-// sessionBuilder takes a snapshot's sessions in, and refuses what no table could have held.
+// sessionBuilder reads a snapshot's sessions, and rejects what no table could have held.
 type sessionBuilder struct {
 	table   *sessionTable
 	current *session

@@ -19,7 +19,7 @@ import (
 // here catch a writer's fault.
 //
 //	[format, shard, index, time, version]        header
-//	[format, shard, index, time, version, offset]  in format 4: with the offset of shard time (shardtime.go)
+//	[format, shard, index, time, version, offset]  in format 4
 //	[tagSlot, slot]                              for each owned slot, in ascending order:
 //	  [tagItem, key, value, version, expiresAt]    its items
 //	  [tagItem, key, value, version, 0, lease]     from format 3 on: those attached to a lease
@@ -27,9 +27,9 @@ import (
 //	[tagEnd, slots, items]                       format 1
 //	[tagEnd, slots, items, sessions, results]    from format 2 on
 //
-// Slots are whole and follow each other, so that a slot can be moved or checked by itself. A shard without sessions is
-// written in format 1, and one without results of batches and without leases in format 2: there are none below format levels 2 and 3, where that is all
-// that every node can read. Likewise only a shard that has an offset is written in format 4.
+// Slots are contiguous, so that one can be moved or checked by itself. A snapshot has the lowest format that can hold
+// it: 2 for sessions, 3 for leases or batch results, 4 for an offset. Each of those exists only from that format level
+// on, so every node can read it.
 const (
 	snapshotWall  = 4
 	snapshotFull  = 3
@@ -49,7 +49,7 @@ const (
 	snapshotBufferBytes = 256 << 10
 )
 
-// Snapshot implements frozen for a shard's store.
+// Snapshot is a shard's state at one index. It may be written beside later applies, and must be released.
 type Snapshot struct {
 	shard    shard.ID
 	index    uint64
@@ -58,19 +58,23 @@ type Snapshot struct {
 	sessions frozenSessions
 }
 
+// Freeze captures the state as the snapshot at an index, in O(slots).
 func (m *Machine) Freeze(index uint64) *Snapshot {
 	return &Snapshot{shard: m.shard, index: index, view: m.store.Load().Freeze(), offset: m.offset.Load(),
 		sessions: m.sessions.freeze()}
 }
 
+// SharedBytes is how much of it is shared with the store, and is copied when overwritten.
 func (f *Snapshot) SharedBytes() int64 { return f.view.Stats().Bytes }
 
+// Release lets the store free what only the snapshot holds.
 func (f *Snapshot) Release() { f.view.Close() }
 
-// stepItems items and slots of a snapshot are written before whoever else can run goes first: some fifty microseconds' work. A goroutine that never waits keeps its processor for
-// ten milliseconds, and each message of a write would wait as long for it.
+// stepItems is how many items are written before the goroutine yields. Otherwise it would keep its processor for ten
+// milliseconds, and delay every message of a write by as much.
 const stepItems = 64
 
+// Persist writes the snapshot.
 func (f *Snapshot) Persist(out io.Writer) error {
 	buffered := bufio.NewWriterSize(out, snapshotBufferBytes)
 	w := codec.Writer{Enc: msgpack.NewEncoder(buffered)}
@@ -133,7 +137,7 @@ func (f *Snapshot) Persist(out io.Writer) error {
 	return errors.Join(w.Err, buffered.Flush())
 }
 
-// format is the lowest that can say it all.
+// format is the lowest that can hold the state.
 func (f *Snapshot) format() uint64 {
 	switch {
 	case f.offset != nil:
@@ -165,9 +169,9 @@ func appendItem(b []byte, it *store.Item) []byte {
 	return b
 }
 
-// Restore implements machine: the store is built aside and swapped in only after the end tag and the end of
-// the stream, where storage has verified the checksum.
-func (m *Machine) Restore(source io.Reader) (uint64, error) {
+// Load replaces the state with that of a snapshot, and returns its index. The store is built aside and swapped in only
+// at the end of the stream, where storage has verified the checksum.
+func (m *Machine) Load(source io.Reader) (uint64, error) {
 	buffered := bufio.NewReaderSize(source, snapshotBufferBytes)
 	state, err := readSnapshot(buffered, m.shard, m.sessions.bounds)
 	if err != nil {
@@ -298,7 +302,7 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 	withSessions := r.format != snapshotPlain
 	for {
 		if slot >= 0 && !sessions.begun {
-			read, err := r.itemsAtHand(b, slot)
+			read, err := r.bufferedItems(b, slot)
 			if items += read; err != nil {
 				return err
 			}
@@ -345,9 +349,9 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 	}
 }
 
-// itemsAtHand takes the items that source has in memory to the end, and returns how many. They are nearly all there are: what the decoder would read in
-// seven steps, with memory of its own for each key and value, is one here. It stops before whatever else comes, for the decoder to read or refuse.
-func (r *snapshotReader) itemsAtHand(b *store.Builder, slot int) (items int, err error) {
+// bufferedItems reads the items that are wholly in source's buffer, without copying, and returns how many. It stops
+// before anything else, which the decoder reads.
+func (r *snapshotReader) bufferedItems(b *store.Builder, slot int) (items int, err error) {
 	window, _ := r.source.Peek(r.source.Buffered())
 	for left := len(window); ; items++ {
 		f := codec.Reader{Data: window[len(window)-left:]}
@@ -394,7 +398,7 @@ func put(b *store.Builder, slot int, it *store.Item) error {
 	return nil
 }
 
-// counted reads how many of something were written, and compares.
+// counted reads a count, and compares it with the number read.
 func (r *snapshotReader) counted(what string, read int) {
 	if written := r.uint(); r.err == nil && written != uint64(read) {
 		r.err = fmt.Errorf("%d %s read, %d written", read, what, written)

@@ -43,7 +43,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.SetBytes(int64(whole.Len()))
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, err := m.Restore(bytes.NewReader(whole.Bytes())); err != nil {
+			if _, err := m.Load(bytes.NewReader(whole.Bytes())); err != nil {
 				b.Fatal(err)
 			}
 		}
