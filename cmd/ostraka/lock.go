@@ -101,7 +101,7 @@ func (a *app) runLocked(interrupted context.Context, l lock, ttl, grace time.Dur
 	result, err := guard.Run(interrupted, guard.Command{
 		Args:  args,
 		Env:   append(os.Environ(), fmt.Sprintf("%s=%d", envLockToken, l.Token())),
-		Stdin: a.in, Stdout: a.out, Stderr: a.err,
+		Stdin: a.in, Stdout: unescaped(a.out), Stderr: unescaped(a.err),
 		Warning: ttl / 10, Grace: grace, Lingering: a.sayLingering,
 	}, l)
 	ctx, cancel := context.WithTimeout(context.Background(), ttl)

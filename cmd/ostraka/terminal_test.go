@@ -69,3 +69,16 @@ func FuzzEscaped(f *testing.F) {
 		}
 	})
 }
+
+// The command that lock runs gets the terminal itself, not an escaping pipe.
+func TestLockDoesNotEscapeItsCommand(t *testing.T) {
+	f := newFake()
+	f.lock = &fakeLock{lost: make(chan struct{})}
+	var out, errOut strings.Builder
+	a := &app{in: strings.NewReader(""), out: &terminalWriter{terminal: &out}, err: &terminalWriter{terminal: &errOut},
+		connect: f.connect, lookupEnv: os.LookupEnv}
+	code := a.run(t.Context(), []string{"lock", "job", "--", "sh", "-c", `printf '\033[1m'; printf '\033[0m' >&2`})
+	if code != 0 || out.String() != "\x1b[1m" || errOut.String() != "\x1b[0m" {
+		t.Errorf("code %d, stdout %q, stderr %q", code, &out, &errOut)
+	}
+}
