@@ -202,7 +202,7 @@ func (w *writer) await(ctx context.Context, holds func() bool) error {
 		case <-ctx.Done():
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			return fmt.Errorf("a group takes no writes: %w (%w)", ctx.Err(), cmp.Or(w.err, errNoFailure))
+			return fmt.Errorf("a group accepts no writes: %w (%w)", ctx.Err(), cmp.Or(w.err, errNoFailure))
 		}
 	}
 }

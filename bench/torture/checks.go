@@ -25,8 +25,8 @@ const (
 	keysFactor       = 2
 )
 
-// checkMeanwhile has the load rest, and holds the cluster against what the clients saw since the last time, and against what its nodes took at the start
-// (shared/faults.md, checks b, c, e; a runs beside the load, and d ends each round).
+// checkMeanwhile pauses the load, and compares the cluster with what the clients saw since the last check, and its
+// nodes' goroutines and memory with their baseline.
 func (t *torture) checkMeanwhile(ctx context.Context, before map[string]usage) (err error) {
 	asked := time.Now()
 	t.load.Rest(func() {
@@ -34,7 +34,7 @@ func (t *torture) checkMeanwhile(ctx context.Context, before map[string]usage) (
 		if err = t.checkContents(ctx, false); err == nil {
 			err = t.checkUsage(ctx, before, goroutinesMore+clientGoroutines)
 		}
-		t.say("looked at in peace for %.1fs, %.1fs after that was asked for", time.Since(rested).Seconds(), rested.Sub(asked).Seconds())
+		t.say("checks took %.1fs, after %.1fs to pause the load", time.Since(rested).Seconds(), rested.Sub(asked).Seconds())
 	})
 	return err
 }
@@ -60,13 +60,13 @@ func (t *torture) checkContents(ctx context.Context, all bool) error {
 	converging, stop := context.WithTimeout(ctx, convergeMax)
 	defer stop()
 	if _, err := t.cluster.AwaitStatus(converging, cluster.Converged); err != nil && ctx.Err() == nil {
-		t.violation("replicas do not become equal within %s: %v", convergeMax, err)
+		t.violation("replicas did not converge within %s: %v", convergeMax, err)
 	}
 	read, err := t.load.CheckContents(ctx, all)
 	if err != nil {
 		return fmt.Errorf("reading back: %w", err)
 	}
-	t.say("replicas are equal; %s", read)
+	t.say("replicas are identical; %s", read)
 	return nil
 }
 
@@ -105,7 +105,7 @@ func usageOf(ctx context.Context, p *cluster.Process) (u usage, err error) {
 		}
 	})
 	if err == nil && (u.goroutines == 0 || u.bytes == 0) {
-		err = fmt.Errorf("%s does not say how many goroutines run and how much memory is used", p.ID)
+		err = fmt.Errorf("%s has no metrics for goroutines and resident memory", p.ID)
 	}
 	return u, err
 }
@@ -134,11 +134,11 @@ func (t *torture) checkUsage(ctx context.Context, before map[string]usage, gorou
 			}
 		}
 		if len(over) == 0 {
-			t.say("goroutines and memory are back: %s", strings.Join(all, "; "))
+			t.say("no leaks: %s", strings.Join(all, "; "))
 			return nil
 		}
 		if time.Now().After(deadline) {
-			t.violation("goroutines or memory don't come back: %s", strings.Join(over, "; "))
+			t.violation("goroutines or memory leaked: %s", strings.Join(over, "; "))
 			return nil
 		}
 		pauseFor(ctx, 200*time.Millisecond)

@@ -141,7 +141,7 @@ func (c *clock) whileStopped(write func(*os.File) error) error {
 		}
 		time.Sleep(time.Millisecond) // of its work
 	}
-	return fmt.Errorf("%w: a thread is always asking for the time", errNoClock)
+	return fmt.Errorf("%w: a thread is always inside clock_gettime", errNoClock)
 }
 
 // clear reports whether all threads have stopped elsewhere.

@@ -6,9 +6,14 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
 func (r *result) faults() int {
@@ -19,14 +24,15 @@ func (r *result) faults() int {
 	return n
 }
 
-func (r *result) verdict(failed error) string {
+// failure says in one line why a run did not pass; empty: it did.
+func (r *result) failure(aborted error) string {
 	switch {
 	case len(r.violations) > 0:
-		return fmt.Sprintf("%d violations: %s", len(r.violations), r.violations[0])
-	case failed != nil:
-		return "cut off: " + failed.Error()
+		return fmt.Sprintf("%d violations, the first: %s", len(r.violations), firstLine(r.violations[0]))
+	case aborted != nil:
+		return "aborted: " + firstLine(aborted.Error())
 	}
-	return "good"
+	return ""
 }
 
 func (r *result) print(out io.Writer) {
@@ -38,37 +44,69 @@ func (r *result) print(out io.Writer) {
 	fmt.Fprintf(out, "seed %d: %.1f minutes, %d operations (%d in checked histories, %d of unknown outcome), %d faults (%s)\n",
 		r.seed, r.length.Minutes(), r.operations, r.checked, r.unknown, r.faults(), strings.Join(kinds, ", "))
 	if len(r.gaps) > 0 {
-		gaps := slices.Sorted(slices.Values(r.gaps))
-		fmt.Fprintf(out, "longest time that a shard's writes stood still, by round: median %.2fs, longest %.2fs\n",
-			gaps[len(gaps)/2].Seconds(), gaps[len(gaps)-1].Seconds())
+		gaps := stats.Summarize(stats.Column(r.gaps, time.Duration.Seconds))
+		fmt.Fprintf(out, "longest write stall per round: median %.2fs, max %.2fs\n", gaps.Median, gaps.Max)
 	}
 	for _, v := range r.violations {
 		fmt.Fprintln(out, "violation:", v)
 	}
 }
 
-const ledgerHead = `# Ledger of torture
+// emptyLedger is the form of a ledger: a row of totals, and a last section to which failed runs are appended. All other
+// text is left as it is.
+const emptyLedger = `# Torture results
 
-Every run of ` + "`make torture`" + ` adds a line. Operations are those of clients; checked ones are part of a history that was found
-linearizable, the others are held against what is there at the end.
+| runs | passed | minutes | operations | checked | faults | last run |
+| --- | --- | --- | --- | --- | --- | --- |
+| 0 | 0 | 0.0 | 0 | 0 | 0 | none |
 
-| day | commit | seed | minutes | operations | checked | faults | verdict |
-| --- | --- | --- | --- | --- | --- | --- | --- |
+## Open
+
 `
 
-// append adds a line to the ledger, and its head where there is none yet.
-func (r *result) append(path, commit string, failed error) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+var totalsRow = regexp.MustCompile(`(?m)^\| \d+ \| \d+ \| [\d.]+ \| \d+ \| \d+ \| \d+ \|.*$`)
+
+// record adds a run to the ledger at path, which several runs may share.
+func (r *result) record(path, commit string, aborted error) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
 		return err
 	}
-	line := fmt.Sprintf("| %s | %s | %d | %.1f | %d | %d | %d | %s |\n", time.Now().Format(time.DateOnly), commit, r.seed, r.length.Minutes(),
-		r.operations, r.checked, r.faults(), strings.ReplaceAll(strings.ReplaceAll(r.verdict(failed), "\n", " "), "|", "\\|"))
-	if info, err := f.Stat(); err == nil && info.Size() == 0 {
-		line = ledgerHead + line
+	defer f.Close() // releases the lock
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("locking %s: %w", path, err)
 	}
-	_, err = io.WriteString(f, line)
-	return errors.Join(err, f.Close())
+	text, err := io.ReadAll(f)
+	if err != nil {
+		return err
+	}
+	ledger, err := r.addTo(string(text), time.Now().Format(time.DateOnly)+" at "+commit, r.failure(aborted))
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	_, err = f.WriteAt([]byte(ledger), 0)
+	return errors.Join(err, f.Truncate(int64(len(ledger))))
+}
+
+func (r *result) addTo(ledger, when, failure string) (string, error) {
+	if !totalsRow.MatchString(ledger) {
+		ledger += emptyLedger
+	}
+	var runs, passed, operations, checked, faults int64
+	var minutes float64
+	row := totalsRow.FindString(ledger)
+	_, err := fmt.Sscanf(row, "| %d | %d | %f | %d | %d | %d |", &runs, &passed, &minutes, &operations, &checked, &faults)
+	if err != nil {
+		return "", fmt.Errorf("reading the totals: %w", err)
+	}
+	if failure == "" {
+		passed++
+	} else {
+		ledger += fmt.Sprintf("- Seed %d, %.1f minutes, %s: %s\n", r.seed, r.length.Minutes(), when, failure)
+	}
+	totals := fmt.Sprintf("| %d | %d | %.1f | %d | %d | %d | %s |", runs+1, passed, minutes+r.length.Minutes(),
+		operations+r.operations, checked+r.checked, faults+int64(r.faults()), when)
+	return strings.Replace(ledger, row, totals, 1), nil
 }
 
 // commit names what is checked out, with a + where it was changed.

@@ -49,26 +49,31 @@ func main() {
 	}
 }
 
+// minutesMax is a year.
+const minutesMax = 365 * 24 * 60
+
 // parse reads the flags; bad is the known-bad build to catch, "all", or empty.
 func parse() (opts options, bad string, err error) {
 	opts.out = os.Stdout
 	var only, replay, server string
 	var minutes float64
 	flag.StringVar(&opts.binary, "binary", "./ostraka", "the ostraka executable")
-	flag.StringVar(&opts.dir, "dir", "data/torture", "directory of data, logs and artefacts; what is in it is removed")
-	flag.IntVar(&opts.nodes, "nodes", 3, "nodes")
-	flag.IntVar(&opts.shards, "shards", 3, "shards; 0: the binary's default")
+	flag.StringVar(&opts.dir, "dir", "data/torture", "directory for data, logs and reports; it is emptied first")
+	flag.IntVar(&opts.nodes, "nodes", 3, "number of nodes")
+	flag.IntVar(&opts.shards, "shards", 3, "number of shards; 0: the binary's default")
 	flag.Uint64Var(&opts.seed, "seed", 0, "seed of the script; 0: a new one, which is printed")
 	flag.Float64Var(&minutes, "minutes", 5, "length of the load")
-	flag.StringVar(&only, "only", "", "faults to inject, by name and separated by commas; empty: all that this machine can; \"none\" lists them")
-	flag.StringVar(&replay, "replay", "", "script to repeat, as a run leaves it in its directory")
-	flag.BoolVar(&opts.untilBad, "until-bad", false, "end at the first violation")
-	flag.StringVar(&opts.ledger, "ledger", "", "Markdown file that a line about the run is added to")
-	flag.StringVar(&server, "server", "", "more arguments of every node, separated by spaces")
-	flag.Float64Var(&opts.rate, "rate", 0, "operations a second at most, about, to run several on one machine; 0: as many as the clients can. The fault \"overload\" is left out then")
+	flag.StringVar(&only, "only", "", "faults to inject, comma-separated; empty: all that this machine supports; \"none\" lists them")
+	flag.StringVar(&replay, "replay", "", "repeat the script.json of an earlier run")
+	flag.BoolVar(&opts.untilBad, "until-bad", false, "stop at the first violation")
+	flag.StringVar(&opts.ledger, "ledger", "", "Markdown file of totals and failed runs to add this run to")
+	flag.StringVar(&server, "server", "", "extra arguments for every node, space-separated")
+	flag.Float64Var(&opts.rate, "rate", 0,
+		"approximate limit on operations per second, which skips the fault overload; 0: none")
 	flag.BoolVar(&opts.leases, "lease-reads", false, "start the nodes with --lease-reads, and read registers by leases")
-	flag.StringVar(&bad, "selftest", "", "\"all\", or the known-bad build that must be caught, or \"good\", which must not; the binary must have been built with -tags knownbad")
-	flag.Int64Var(&opts.diskBytes, "disk-bytes", 512<<20, "size of each node's disk")
+	flag.StringVar(&bad, "selftest", "",
+		`a known-bad build that must be caught, "good", or "all"; the binary needs -tags knownbad`)
+	flag.Int64Var(&opts.diskBytes, "disk-bytes", 512<<20, "size of each node's disk in bytes")
 	flag.Parse()
 	opts.length = time.Duration(minutes * float64(time.Minute))
 	opts.server = strings.Fields(server)
@@ -82,7 +87,7 @@ func parse() (opts options, bad string, err error) {
 		opts.only = strings.Split(only, ",")
 		for _, name := range opts.only {
 			if faultNamed(name) == nil {
-				return opts, bad, fmt.Errorf("there is no fault %q; -only none lists them", name)
+				return opts, bad, fmt.Errorf("unknown fault %q; -only none lists them", name)
 			}
 		}
 	}
@@ -99,6 +104,10 @@ func parse() (opts options, bad string, err error) {
 	if opts.nodes < 1 || opts.nodes > 9 {
 		return opts, bad, fmt.Errorf("-nodes %d: want 1 to 9", opts.nodes)
 	}
+	if !(minutes >= 0 && minutes <= minutesMax) || !(opts.rate >= 0) || opts.shards < 0 || opts.diskBytes < 1 {
+		return opts, bad, fmt.Errorf("want -minutes from 0 to %d, no negative -rate or -shards, and positive -disk-bytes",
+			minutesMax)
+	}
 	opts.dir, err = filepath.Abs(opts.dir)
 	return opts, bad, err
 }
@@ -108,7 +117,7 @@ func parse() (opts options, bad string, err error) {
 func (o *options) claim() error {
 	binary, err := os.ReadFile(o.binary) // which may be the one that an earlier run has kept there
 	if err != nil {
-		return fmt.Errorf("%w: make build first", err)
+		return fmt.Errorf("%w: run make build first", err)
 	}
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return err
@@ -129,7 +138,7 @@ func (o *options) claim() error {
 	return errors.Join(err, os.WriteFile(kept, binary, 0o755))
 }
 
-var errViolated = errors.New("promises were broken")
+var errViolated = errors.New("violations found")
 
 func tortureAndTell(ctx context.Context, opts options) error {
 	fmt.Fprintf(opts.out, "seed %d, %s\n", opts.seed, opts.length)
@@ -138,7 +147,7 @@ func tortureAndTell(ctx context.Context, opts options) error {
 	if r != nil {
 		r.print(opts.out)
 		if opts.ledger != "" {
-			if err := r.append(opts.ledger, commit, err); err != nil {
+			if err := r.record(opts.ledger, commit, err); err != nil {
 				return err
 			}
 		}

@@ -22,7 +22,7 @@ const (
 func (t *torture) limitMemory() {
 	var err error
 	if t.groups, err = cluster.BoundMemory((maxMemoryMiB+besideMiB)<<20, t.names...); err != nil {
-		t.say("the kernel does not bound the nodes' memory: this needs root, and control groups: %v", err)
+		t.say("no memory limits: they need root and cgroups: %v", err)
 	}
 }
 
@@ -31,7 +31,7 @@ func (t *torture) checkKilled() {
 	for _, node := range t.names {
 		if n := t.groups.KilledForMemory(node); n > t.killed[node] {
 			t.killed[node] = n
-			t.violation("%s took more than %d MiB, and the kernel has ended it: --max-memory is %d MiB", node, maxMemoryMiB+besideMiB, maxMemoryMiB)
+			t.violation("%s used more than %d MiB and was OOM-killed; --max-memory is %d MiB", node, maxMemoryMiB+besideMiB, maxMemoryMiB)
 		}
 	}
 }
@@ -44,9 +44,9 @@ func fillMemory(ctx context.Context, t *torture, _ action) error {
 	err := t.load.Fill(filling)
 	switch {
 	case errors.Is(err, client.ErrMemory):
-		t.say("full after %.1fs: %v", time.Since(began).Seconds(), err)
+		t.say("memory is full after %.1fs: %v", time.Since(began).Seconds(), err)
 	case ctx.Err() == nil && t.oneFault:
-		t.violation("no write was refused for memory in %s: %v", fullMax, err)
+		t.violation("the memory limit refused no write within %s: %v", fullMax, err)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func readScript(path string) (*script, error) {
 	for _, r := range s.Rounds {
 		for _, a := range r.Actions {
 			if faultNamed(a.Fault) == nil {
-				return nil, fmt.Errorf("%s: there is no fault %q", path, a.Fault)
+				return nil, fmt.Errorf("%s: unknown fault %q", path, a.Fault)
 			}
 		}
 	}

@@ -92,10 +92,10 @@ func TestScriptsUseEveryFault(t *testing.T) {
 	}
 }
 
-// docs/faults.md, which says what is tested by what, names every fault, and no test that there isn't.
+// docs/testing.md names every fault, and only tests that exist.
 func TestFaultsAreListed(t *testing.T) {
 	const root = "../.."
-	list, err := os.ReadFile(filepath.Join(root, "docs/faults.md"))
+	list, err := os.ReadFile(filepath.Join(root, "docs/testing.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestFaultsAreListed(t *testing.T) {
 		}
 	}
 	missing := make(map[string]bool)
-	for _, name := range regexp.MustCompile(`\bTest\w+`).FindAllString(string(list), -1) {
+	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w+`).FindAllString(string(list), -1) {
 		missing[name] = true
 	}
 	if err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {

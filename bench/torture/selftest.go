@@ -50,7 +50,7 @@ func buildNamed(name string) (badBuild, error) {
 		whole.faults = append(whole.faults, bad.faults...)
 	}
 	if name != good {
-		return whole, fmt.Errorf("there is no known-bad build %q to catch", name)
+		return whole, fmt.Errorf("unknown known-bad build %q", name)
 	}
 	return whole, nil
 }
@@ -68,7 +68,7 @@ func selftest(ctx context.Context, opts options, name string) error {
 	case name == good && why != "":
 		return fmt.Errorf("the good build was caught after %s: %s", after, why)
 	case name == good:
-		fmt.Fprintf(opts.out, "%-14s not caught within %s, as it should be\n", name, opts.length)
+		fmt.Fprintf(opts.out, "%-14s not caught within %s, as expected\n", name, opts.length)
 	case why == "":
 		return fmt.Errorf("%w: %s, within %s", errNotCaught, name, opts.length)
 	default:

@@ -75,7 +75,7 @@ type result struct {
 }
 
 // errMachine means that the machine could not be prepared, which says nothing about what was to run on it.
-var errMachine = errors.New("no disks or network")
+var errMachine = errors.New("setting up disks and network")
 
 // runTorture carries a run out. An error means that it could not be carried out; violations are in the result.
 func runTorture(ctx context.Context, opts options) (*result, error) {
@@ -174,7 +174,7 @@ func (t *torture) over() bool {
 func (t *torture) prepare() ([]*fault, error) {
 	has := map[need]bool{nothing: true}
 	if why := needsOfNetwork(); why != "" {
-		t.say("no network faults: this needs %s", why)
+		t.say("skipping network faults: they need %s", why)
 	} else {
 		n, err := newNetwork(t.names)
 		if err != nil {
@@ -182,13 +182,13 @@ func (t *torture) prepare() ([]*fault, error) {
 		}
 		t.network, has[namespaces] = n, true
 		if err := n.openDetour(); err != nil {
-			t.say("no packets are delayed: %v", err)
+			t.say("skipping packet delays: %v", err)
 		} else {
 			has[detours] = true
 		}
 	}
 	if _, err := clockOf(os.Getpid()); err != nil || os.Geteuid() != 0 {
-		t.say("no clocks are set: this needs root, and amd64: %v", err)
+		t.say("skipping clock faults: they need root and amd64: %v", err)
 	} else {
 		has[clocks] = true
 	}
@@ -198,7 +198,7 @@ func (t *torture) prepare() ([]*fault, error) {
 	for _, node := range t.names {
 		d, err := cluster.NewDisk(t.opts.dir, node, t.opts.diskBytes)
 		if errors.Is(err, cluster.ErrNoLoopDisks) {
-			t.say("no power cuts and disk faults: %v", err)
+			t.say("skipping power cuts and disk faults: %v", err)
 			break
 		}
 		if err != nil {

@@ -70,7 +70,7 @@ func (l *Load) failHalfWay(c *client.Client, step history.BankStep) {
 		_, err := c.Atomic(ctx, client.Batch{Then: []client.Op{client.Increment(accountKey(step.Bank, step.From), -step.Amount),
 			client.CompareAndSet(registerKey(step.Bank), []byte("never there"), nil)}})
 		if err == nil {
-			l.report("a batch was done whose second operation can't be")
+			l.report("a batch was applied although its second operation must fail")
 		}
 		return err
 	})

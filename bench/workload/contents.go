@@ -52,7 +52,7 @@ func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err er
 		}
 		s.check(joined.String(), func(format string, args ...any) { l.report("%s: %s", s.key, fmt.Sprintf(format, args...)) })
 	}
-	return fmt.Sprintf("%d acknowledged unique writes, %d counters and %d sets read back; %d changes watched, begun anew %d times",
+	return fmt.Sprintf("%d acknowledged unique writes, %d counters and %d sets read back; %d changes watched, watches restarted %d times",
 		len(l.uniques.acknowledged), len(l.counters), len(l.sets), changes, anew), nil
 }
 

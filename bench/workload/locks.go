@@ -43,7 +43,7 @@ func (l *Load) guarded(c *client.Client, id, _ int, random *rand.Rand) {
 		return
 	}
 	if err != nil {
-		l.report("%s was not given for a reason that there can't be: %v", h.name, err)
+		l.report("acquiring %s failed with an unexpected error: %v", h.name, err)
 		return
 	}
 	h.add(call, history.Take, history.LockSeen{})

@@ -56,11 +56,11 @@ func (c *counter) check(value int64, report func(string, ...any)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if value < c.acknowledged || value > c.acknowledged+c.unknown {
-		report("it is %d after %d acknowledged increments and %d of unknown outcome", value, c.acknowledged, c.unknown)
+		report("the value is %d after %d acknowledged increments and %d of unknown outcome", value, c.acknowledged, c.unknown)
 	}
 	for seen := range c.seen {
 		if seen > value {
-			report("an increment returned %d, and at the end it is %d", seen, value)
+			report("an increment returned %d, but the final value is %d", seen, value)
 			return
 		}
 	}
@@ -131,14 +131,14 @@ func (s *set) check(value string, report func(string, ...any)) {
 	for _, e := range s.elements {
 		switch n := times[e.name]; {
 		case n > 1:
-			report("element %s is there %d times", e.name, n)
+			report("element %s is present %d times", e.name, n)
 		case n == 0 && e.acknowledged:
 			if missing++; missing <= 5 {
 				report("the acknowledged element %s is missing", e.name)
 			}
 		case n == 1 && e.acknowledged:
 			if place[e.name] < last {
-				report("element %s stands before one that was acknowledged before it was sent", e.name)
+				report("element %s precedes one that was acknowledged before it was sent", e.name)
 			}
 			last = place[e.name]
 		}
@@ -146,6 +146,6 @@ func (s *set) check(value string, report func(string, ...any)) {
 	}
 	delete(times, "") // of an empty value
 	for name := range times {
-		report("element %s is there, but was never appended", name)
+		report("element %s is present, but was never appended", name)
 	}
 }

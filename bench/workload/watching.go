@@ -69,7 +69,7 @@ func (w *watching) run(ctx context.Context, l *Load, c *client.Client) {
 			w.skip(l, token, compacted.Restart)
 			token = compacted.Restart
 		case ctx.Err() == nil:
-			l.report("a watch of %q ended as %v", w.prefix, err)
+			l.report("a watch of %q failed: %v", w.prefix, err)
 			return
 		}
 		from = []client.WatchOption{client.From(token)}
@@ -94,9 +94,9 @@ func (w *watching) note(change *client.Change, report func(string, ...any)) {
 	last, known := w.versions[key]
 	switch {
 	case known && change.Version <= last:
-		report("a watch told of version %d of %s after version %d", change.Version, key, last)
+		report("a watch delivered version %d of %s after version %d", change.Version, key, last)
 	case known && (change.Previous == nil || change.Previous.Version != last):
-		report("a watch told of version %d of %s, which follows on %+v, after version %d", change.Version, key, change.Previous, last)
+		report("a watch delivered version %d of %s, whose predecessor is %+v, after version %d", change.Version, key, change.Previous, last)
 	}
 	w.versions[key] = change.Version
 	if strings.HasPrefix(key, uniquePrefix) {
@@ -151,7 +151,7 @@ func versionsOf(token client.Token) (map[uint32]uint64, error) {
 		for i := range fields {
 			value, n := binary.Uvarint(rest)
 			if n <= 0 {
-				return nil, fmt.Errorf("the token %q is cut off", token)
+				return nil, fmt.Errorf("the token %q is truncated", token)
 			}
 			fields[i], rest = value, rest[n:]
 		}
@@ -193,7 +193,7 @@ func (w *watching) check(ctx context.Context, l *Load) (changes int64, anew int)
 			break
 		}
 		if ctx.Err() != nil {
-			l.report("a watch told nothing of %d acknowledged writes, %s among them", count, one)
+			l.report("a watch missed %d acknowledged writes, %s among them", count, one)
 			break
 		}
 		pauseFor(ctx, 50*time.Millisecond)
@@ -202,7 +202,7 @@ func (w *watching) check(ctx context.Context, l *Load) (changes int64, anew int)
 	defer w.mu.Unlock()
 	for key, n := range w.seen {
 		if n > 1 {
-			l.report("a watch told of %s, which was written once, %d times", key, n)
+			l.report("a watch delivered %s, which was written once, %d times", key, n)
 			break
 		}
 	}
