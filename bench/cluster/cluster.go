@@ -1,7 +1,7 @@
 // Package cluster runs clusters of real ostraka processes on one machine, and gives them disks and control groups of
 // their own, for tests and benchmarks.
 //
-// The cluster itself is in an internal package and only named here, so that the ostraka binary can run one without
+// The cluster itself is in an internal package and only wrapped here, so that the ostraka binary can run one without
 // importing the code that makes and mounts file systems. A Cluster is used by one goroutine; its processes' Kill, Pause
 // and Resume by any.
 package cluster
@@ -13,23 +13,54 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-type (
-	// Options describe a cluster.
-	Options = local.Options
-	// Cluster is a set of processes that form one cluster.
-	Cluster = local.Cluster
-	// Process is one node: `ostraka server` with a data directory of its own.
-	Process = local.Process
-)
+// Options describe a cluster: its Binary and Dir, and optionally Nodes (3), Shards, Replicas, ServerArgs, HTTP
+// listeners, the nodes' Hosts, and a command to Wrap each process in.
+type Options local.Options
 
-// ErrRunning is returned when a process that is already running is started.
-var ErrRunning = local.ErrRunning
+// Cluster is a set of processes that form one cluster.
+type Cluster local.Cluster
 
 // Start runs the processes and bootstraps them. On an error nothing is left running.
-func Start(ctx context.Context, opts Options) (*Cluster, error) { return local.Start(ctx, opts) }
+func Start(ctx context.Context, opts Options) (*Cluster, error) {
+	c, err := local.Start(ctx, local.Options(opts))
+	return (*Cluster)(c), err
+}
 
 // Blank runs the processes without bootstrapping them.
-func Blank(ctx context.Context, opts Options) (*Cluster, error) { return local.Blank(ctx, opts) }
+func Blank(ctx context.Context, opts Options) (*Cluster, error) {
+	c, err := local.Blank(ctx, local.Options(opts))
+	return (*Cluster)(c), err
+}
+
+func (c *Cluster) local() *local.Cluster { return (*local.Cluster)(c) }
+
+// Bootstrap makes the running processes one cluster and waits until every shard has a leader.
+func (c *Cluster) Bootstrap(ctx context.Context) error { return c.local().Bootstrap(ctx) }
+
+// AwaitStatus polls the cluster's status until it is as wanted.
+func (c *Cluster) AwaitStatus(ctx context.Context, wanted func(*client.Status) bool) (*client.Status, error) {
+	return c.local().AwaitStatus(ctx, wanted)
+}
+
+// Nodes returns the processes in the order of their names.
+func (c *Cluster) Nodes() (nodes []*Process) {
+	for _, p := range c.local().Nodes() {
+		nodes = append(nodes, (*Process)(p))
+	}
+	return nodes
+}
+
+// Node returns the process with that ID, or nil.
+func (c *Cluster) Node(id string) *Process { return (*Process)(c.local().Node(id)) }
+
+// Endpoints returns every node's address.
+func (c *Cluster) Endpoints() []string { return c.local().Endpoints() }
+
+// Logs returns the end of every node's log.
+func (c *Cluster) Logs(bytesMax int64) string { return c.local().Logs(bytesMax) }
+
+// Close kills what still runs.
+func (c *Cluster) Close() error { return c.local().Close() }
 
 // FreeAddresses returns different loopback addresses that were free a moment ago.
 func FreeAddresses(n int) ([]string, error) { return local.FreeAddresses(n) }

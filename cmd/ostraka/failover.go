@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ostraka-db/ostraka/bench/failover"
+	"github.com/ostraka-db/ostraka/bench"
 )
 
 const benchFailoverLong = `Starts a temporary cluster on this machine and repeatedly stops the node that
@@ -65,26 +65,17 @@ func (a *app) benchFailover(ctx context.Context, f failoverFlags, serverArgs []s
 	if err != nil {
 		return err
 	}
-	opts := failover.OstrakaOptions{Binary: self, Nodes: f.nodes, Shards: f.shards, ServerArgs: serverArgs}
-	return failover.WithOstraka(ctx, opts, func(o *failover.Ostraka) error { return a.measureFailovers(ctx, f, o) })
-}
-
-func (a *app) measureFailovers(ctx context.Context, f failoverFlags, o *failover.Ostraka) error {
-	var samples []failover.Sample
-	for i := range f.kills {
-		s, err := failover.Once(ctx, o, f.gently)
-		if err != nil {
-			return fmt.Errorf("%d of %d: %w", i+1, f.kills, err)
-		}
-		samples = append(samples, s)
-		a.sayFailover(i+1, f.kills, s)
+	summary, err := bench.RunFailover(ctx, bench.FailoverConfig{Binary: self, ServerArgs: serverArgs,
+		Nodes: f.nodes, Shards: f.shards, Kills: f.kills, Gently: f.gently,
+		Progress: func(kill int, s bench.FailoverSample) { a.sayFailover(kill, f.kills, s) }})
+	if err != nil {
+		return err
 	}
-	summary := failover.Summarize(samples)
 	if f.json {
 		return a.printJSON(summary)
 	}
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "nodes stopped\t%d, %d shards\n", summary.Ends, o.Groups())
+	fmt.Fprintf(t, "nodes stopped\t%d, %d shards\n", summary.Ends, summary.Shards)
 	fmt.Fprintf(t, "failed calls\t%d\n", summary.Failed)
 	for _, row := range []struct {
 		name string
@@ -96,7 +87,7 @@ func (a *app) measureFailovers(ctx context.Context, f failoverFlags, o *failover
 }
 
 // sayFailover is a line of progress for each sample.
-func (a *app) sayFailover(n, of int, s failover.Sample) {
+func (a *app) sayFailover(n, of int, s bench.FailoverSample) {
 	failed := ""
 	if s.FirstError != nil {
 		failed = fmt.Sprintf(", %d calls failed; the first error: %v", s.Failed, s.FirstError)

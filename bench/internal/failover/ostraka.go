@@ -27,28 +27,6 @@ func ForOstraka(ctx context.Context, c *local.Cluster) (*Ostraka, error) {
 	return o, nil
 }
 
-// OstrakaOptions describe the cluster of WithOstraka.
-type OstrakaOptions struct {
-	// Binary is the ostraka executable, and ServerArgs are given to every `ostraka server`.
-	Binary     string
-	ServerArgs []string
-	// Nodes and Shards; 0: 3 nodes, and the binary's default.
-	Nodes, Shards int
-}
-
-// WithOstraka runs use on a temporary cluster of processes on this machine.
-func WithOstraka(ctx context.Context, opts OstrakaOptions, use func(*Ostraka) error) error {
-	cluster := local.Options{Binary: opts.Binary, ServerArgs: opts.ServerArgs, Nodes: opts.Nodes, Shards: opts.Shards}
-	return local.With(ctx, cluster, func(c *local.Cluster) error {
-		o, err := ForOstraka(ctx, c)
-		if err != nil {
-			return err
-		}
-		defer o.Close()
-		return use(o)
-	})
-}
-
 // Ostraka is a Cluster of real processes, one group for each shard.
 type Ostraka struct {
 	cluster *local.Cluster

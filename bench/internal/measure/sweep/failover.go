@@ -6,7 +6,7 @@ import (
 	"log"
 	"strings"
 
-	"github.com/ostraka-db/ostraka/bench/failover"
+	"github.com/ostraka-db/ostraka/bench"
 )
 
 // failovers prints how long writes stand still when the process that leads most shards is killed.
@@ -16,22 +16,11 @@ func failovers(ctx context.Context, opts options) error {
 	fmt.Println("| --- | --- | --- | --- | --- |")
 	for _, s := range opts.subjects() {
 		log.Print(opts.name(s))
-		var samples []failover.Sample
-		cluster := failover.OstrakaOptions{Binary: s.binary, Shards: s.shards}
-		err := failover.WithOstraka(ctx, cluster, func(o *failover.Ostraka) error {
-			for range opts.kills {
-				sample, err := failover.Once(ctx, o, false)
-				if err != nil {
-					return err
-				}
-				samples = append(samples, sample)
-			}
-			return nil
-		})
+		result, err := bench.RunFailover(ctx, bench.FailoverConfig{Binary: s.binary, Shards: s.shards, Kills: opts.kills})
 		if err != nil {
 			return err
 		}
-		gap := failover.Summarize(samples).GapMS
+		gap := result.GapMS
 		fmt.Printf("| %s | %.0f | %.0f | %.0f | %.0f |\n", strings.Replace(opts.name(s), " shards", "", 1), gap.P50, gap.P90, gap.P99, gap.Max)
 	}
 	return nil
