@@ -1,0 +1,25 @@
+package client
+
+import "github.com/ostraka-db/ostraka/shard"
+
+// WatchTokenAt returns a watch token for a version of shard 1.
+func (c *Client) WatchTokenAt(version uint64) Token {
+	return newToken(clusterMark(c.ClusterID()), map[shard.ID]position{1: {version: version}})
+}
+
+// InFlight returns what the client counts against its bounds: calls, unacknowledged write IDs, and what its streams
+// hold.
+func (c *Client) InFlight() (calls, writeIDs, queuedBytes, awaited int) {
+	for _, sr := range c.routes.Load().shards {
+		s := sr.session.current.Load()
+		writeIDs += int(s.next() - s.lowestUnanswered())
+		for _, n := range sr.replicas {
+			if p, err := n.pipeline.stream(); err == nil {
+				p.mu.Lock()
+				queuedBytes, awaited = queuedBytes+p.queueBytes, awaited+p.waiting.count
+				p.mu.Unlock()
+			}
+		}
+	}
+	return int(c.underWay.Load()), writeIDs, queuedBytes, awaited
+}
