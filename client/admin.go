@@ -13,15 +13,15 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Admin talks to nodes that need not belong to a cluster yet. Safe for use by many goroutines.
+// Admin manages a cluster, and nodes that are not part of one yet. It is safe for concurrent use.
 type Admin struct {
 	cfg       config
 	endpoints []string
 	pool      *pool
 }
 
-// NewAdmin prepares to talk to the nodes at these addresses ("host:port"). It connects to nothing yet.
-// Errors: ErrInvalid, ErrNoEndpoint for an empty list.
+// NewAdmin returns an Admin for these endpoints, written as for [New]. It connects on first use. Errors: [ErrInvalid],
+// and [ErrNoEndpoint] for an empty list.
 func NewAdmin(endpoints []string, opts ...Option) (*Admin, error) {
 	cfg, err := newConfig(opts)
 	if err != nil {
@@ -33,42 +33,42 @@ func NewAdmin(endpoints []string, opts ...Option) (*Admin, error) {
 	return &Admin{cfg: cfg, endpoints: endpoints, pool: newPool(&cfg)}, nil
 }
 
-// Close closes the connections; calls under way end with an error.
+// Close closes the connections. Calls in flight fail.
 func (a *Admin) Close() error {
 	a.pool.close()
 	return nil
 }
 
-// NodeSpec names a node of a cluster to be.
+// NodeSpec names a node of a new cluster.
 type NodeSpec struct {
 	ID, Address, Zone string
 }
 
-// BootstrapSpec is a plan for a new cluster.
+// BootstrapSpec describes a new cluster.
 type BootstrapSpec struct {
 	Nodes []NodeSpec
-	// Shards to cut the slots into, 1..256; 0: as few as give every node equally many replicas, which is one for three nodes.
+	// Shards is the number of shards, 1 to 256. 0 chooses the fewest that give every node the same number of replicas:
+	// one for three nodes.
 	Shards int
-	// Replicas of each shard, 1..7; 0: 3, or the number of nodes where that is less.
+	// Replicas is the number of replicas per shard, 1 to 7. 0 means 3, or the number of nodes if that is less.
 	Replicas int
 }
 
-// BootstrapResult tells what cluster there is now.
+// BootstrapResult describes the cluster that [Admin.Bootstrap] created.
 type BootstrapResult struct {
 	ClusterID string `json:"cluster_id"`
 	Shards    int    `json:"shards"`
 	Replicas  int    `json:"replicas"`
-	// Already: an earlier call with the same plan had made it.
+	// Already reports that an earlier call with the same spec had created it.
 	Already bool `json:"already"`
 	// Warning has a line for each node whose own address is not the one in the spec, and says which the cluster uses.
 	Warning string `json:"warning,omitempty"`
 }
 
-// Bootstrap makes one cluster of blank nodes. It is safe to repeat with the same plan, and does so itself
-// within its deadline as long as the nodes are not all reachable.
+// Bootstrap creates a cluster from nodes that belong to none. It is idempotent for the same spec, and retries until its
+// deadline while nodes are unreachable.
 //
-// Errors: ErrAlreadyMember if a node belongs to another cluster or plan, ErrInvalid for a plan that cannot be,
-// ErrNoEndpoint or ErrUnavailable if nodes cannot be reached in time.
+// Errors: [ErrAlreadyMember], [ErrInvalid] for a bad spec, [ErrNoEndpoint], [ErrUnavailable].
 func (a *Admin) Bootstrap(ctx context.Context, spec BootstrapSpec) (BootstrapResult, error) {
 	// The node knows the real bounds. These keep the numbers from wrapping around on the way.
 	if err := cmp.Or(checkRange("shards", spec.Shards, 0, math.MaxUint32),
@@ -107,21 +107,20 @@ func (a *Admin) query(ctx context.Context, ask func(context.Context, *node) erro
 	return a.pool.untilReady(ctx, a.cfg.waitForReady, func() error { return a.any(ctx, ask) })
 }
 
-// ReplacedReplica is a replica whose place on its node was given to a fresh one.
+// ReplacedReplica is a replica that was replaced by a new one on the same node.
 type ReplacedReplica struct {
-	// Shard is 0 for the replica of the cluster's own state.
+	// Shard is 0 for the replica of the cluster's metadata.
 	Shard shard.ID        `json:"shard"`
 	Old   shard.ReplicaID `json:"old"`
 	Fresh shard.ReplicaID `json:"fresh"`
 }
 
-// Replace gives the place of replicas on a node to fresh ones on the same node: their data are wiped and come again from
-// the others. With shards it is about the replicas of those alone, else about all of the node's. It returns once that is
-// decided; Status tells how far it has come. Within its deadline it tries again while nobody leads, or a group can't do
-// without its replica.
+// Replace replaces a node's replicas of the given shards, or all its replicas, with new ones on the same node. Their
+// data is wiped and copied again from the other replicas. Replace returns once the change is committed; [Admin.Status]
+// shows its progress. It retries until its deadline while there is no leader or a replica is required for quorum.
 //
-// Errors: ErrInvalid for a node or shard that isn't there, ErrUnavailable, ErrNoEndpoint. ErrUnavailable also where a group
-// can't do without its replica, and then nothing was done.
+// Errors: [ErrInvalid] for an unknown node or shard, [ErrNoEndpoint], and [ErrUnavailable], also if a replica is
+// required for quorum; that replica is then unchanged.
 func (a *Admin) Replace(ctx context.Context, id string, shards ...uint32) ([]ReplacedReplica, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
@@ -148,19 +147,19 @@ func (a *Admin) Replace(ctx context.Context, id string, shards ...uint32) ([]Rep
 	return replaced, nil
 }
 
-// UpgradeResult tells what an Upgrade came to.
+// UpgradeResult is the result of [Admin.Upgrade].
 type UpgradeResult struct {
-	// Before is the cluster's format level as it was, FormatLevel as it is now: the same where there was nothing to raise.
+	// Before and FormatLevel are the cluster's old and new format level. They are equal if it was already the highest.
 	Before      uint32 `json:"before"`
 	FormatLevel uint32 `json:"format_level"`
 }
 
-// Upgrade raises the cluster's format level to the highest that its nodes support, from which on they use what came with their
-// build. It is the last step after all nodes were given a newer one: nodes of an older build can't come back. Within its deadline it
-// tries again while a node can't be reached or nobody leads.
+// Upgrade raises the cluster's format level to the highest that all nodes support, which enables the features of their
+// build. It is the last step of a rolling upgrade: nodes of an older build cannot rejoin afterwards. It retries until
+// its deadline while a node is unreachable or there is no leader.
 //
-// Errors: ErrUnsupported, which names the node that is older than the others, ErrUnavailable, which names those that can't be
-// reached, ErrNoEndpoint. Nothing was done then.
+// Errors: [ErrUnsupported], which names a node with an older build; [ErrUnavailable], which names unreachable nodes;
+// [ErrNoEndpoint]. The level is then unchanged.
 func (a *Admin) Upgrade(ctx context.Context) (UpgradeResult, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
@@ -174,18 +173,19 @@ func (a *Admin) Upgrade(ctx context.Context) (UpgradeResult, error) {
 	return UpgradeResult{Before: resp.GetBefore(), FormatLevel: resp.GetFormatLevel()}, nil
 }
 
-// Eviction is what a cluster deletes to make room while a node is close to its memory limit.
+// Eviction is the policy by which a cluster deletes keys when a node nears its memory limit.
 type Eviction string
 
 const (
-	EvictNone Eviction = "none" // nothing: writes that would take more are refused at the limit
-	EvictLRU  Eviction = "lru"  // keys that were not used for long
-	EvictTTL  Eviction = "ttl"  // keys that expire, those that do so next
+	EvictNone Eviction = "none" // delete nothing; at the limit, reject writes that need memory
+	EvictLRU  Eviction = "lru"  // delete the least recently used keys
+	EvictTTL  Eviction = "ttl"  // delete keys with a TTL, those that expire first
 )
 
-// SetEviction sets the cluster's policy, which all nodes go by within seconds. Within its deadline it tries again while nobody leads.
+// SetEviction sets the cluster's eviction policy, which all nodes adopt within seconds. It retries until its deadline
+// while there is no leader.
 //
-// Errors: ErrInvalid for a policy that there is none of, ErrUnsupported below format level 3 (see Upgrade), ErrUnavailable, ErrNoEndpoint.
+// Errors: [ErrInvalid] for an unknown policy, [ErrUnsupported] below format level 3, [ErrUnavailable], [ErrNoEndpoint].
 func (a *Admin) SetEviction(ctx context.Context, policy Eviction) error {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
@@ -198,7 +198,8 @@ func (a *Admin) SetEviction(ctx context.Context, policy Eviction) error {
 	return nil
 }
 
-// Status tells the state of the cluster, or of a blank node. Errors: ErrNoEndpoint, ErrUnavailable.
+// Status returns the state of the cluster, or of a node that is not bootstrapped. Errors: [ErrNoEndpoint],
+// [ErrUnavailable].
 func (a *Admin) Status(ctx context.Context) (*Status, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
@@ -213,7 +214,7 @@ func (a *Admin) Status(ctx context.Context) (*Status, error) {
 	return statusFromProto(resp), nil
 }
 
-// Status tells the state of the cluster, as one of its nodes sees it. Errors: ErrUnavailable.
+// Status returns the state of the cluster as one of its nodes sees it. Errors: [ErrUnavailable], [ErrWrongCluster].
 func (c *Client) Status(ctx context.Context) (*Status, error) {
 	ctx, cancel := c.cfg.bounded(ctx)
 	defer cancel()
@@ -281,11 +282,11 @@ func askInTurn(ctx context.Context, n *node, nodesLeft int, ask func(context.Con
 // Status is the cluster's state, in the form that `ostraka cluster status --json` prints.
 type Status struct {
 	ClusterID string `json:"cluster_id"`
-	// Epoch of the map; 0: the node is blank.
+	// Epoch is the version of the shard map; 0 if the node is not bootstrapped.
 	Epoch       uint64 `json:"epoch"`
 	FormatLevel uint32 `json:"format_level"`
 	MetaLeader  string `json:"meta_leader"`
-	// Eviction is the policy of Admin.SetEviction; empty: the node is blank, or older.
+	// Eviction is the policy set by [Admin.SetEviction]; empty if the node is not bootstrapped or of an older build.
 	Eviction Eviction      `json:"eviction,omitempty"`
 	Nodes    []NodeStatus  `json:"nodes"`
 	Shards   []ShardStatus `json:"shards"`
@@ -295,32 +296,36 @@ type Status struct {
 type NodeStatus struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
-	// State: "up", "starting" while the node reads its log, "unreachable", "draining", "blank", "adopting" while a bootstrap is unfinished, or
-	// "superseded": the cluster has taken the node back without its data since, so that what this one holds counts no more.
+	// State is one of:
+	//   - "up", "unreachable" or "draining";
+	//   - "starting": the node is reading its log;
+	//   - "blank": it is not bootstrapped;
+	//   - "adopting": a bootstrap is in progress;
+	//   - "superseded": the node has since rejoined with an empty data directory, so this process's data is obsolete.
 	State       string `json:"state"`
 	Zone        string `json:"zone,omitempty"`
 	Build       string `json:"build,omitempty"`
 	Incarnation uint64 `json:"incarnation"`
 	FormatLevel uint32 `json:"format_level"`
-	// FormatLevelMax is the highest that the node's build supports: see Admin.Upgrade.
+	// FormatLevelMax is the highest level that the node's build supports; see [Admin.Upgrade].
 	FormatLevelMax uint32 `json:"format_level_max,omitempty"`
-	// Sync: "always", or "interval": then a power cut can lose what was acknowledged last.
+	// Sync is "always" or "interval". With "interval", a power failure can lose recently acknowledged writes.
 	Sync string `json:"sync,omitempty"`
-	// MetaReplica is the state of the node's replica of the cluster's own state, as ReplicaStatus.State.
+	// MetaReplica is the state of the node's replica of the cluster's metadata, as in [ReplicaStatus].
 	MetaReplica string `json:"meta_replica,omitempty"`
-	// MetaReplicaID is that replica's id, which grows when it is replaced.
+	// MetaReplicaID is that replica's ID. A replacement has a higher one.
 	MetaReplicaID shard.ReplicaID `json:"meta_replica_id,omitempty"`
-	// MemoryBytes is what all replicas of the node take in memory, MemoryLimitBytes its limit; 0: none. MemoryOver: writes that
-	// would take more are refused by every shard with a voter on it.
+	// MemoryBytes is the memory used by the node's replicas, and MemoryLimitBytes its limit (0: none). While MemoryOver
+	// is set, every shard with a voter on the node rejects writes that need more memory.
 	MemoryBytes      uint64 `json:"memory_bytes,omitempty"`
 	MemoryLimitBytes uint64 `json:"memory_limit_bytes,omitempty"`
 	MemoryOver       bool   `json:"memory_over,omitempty"`
 }
 
-// ShardStatus is one shard's state; Leader, Term, Keys and Bytes are its leader's account.
+// ShardStatus is one shard's state. Leader, Term, Keys and Bytes are as its leader reports them.
 type ShardStatus struct {
 	ID shard.ID `json:"id"`
-	// Slots is their number, Ranges which, as Redis writes them: "0-5460", inclusive.
+	// Slots is the number of slots, and Ranges lists them as inclusive ranges, such as "0-5460".
 	Slots     int             `json:"slots"`
 	Ranges    []string        `json:"ranges"`
 	Leader    string          `json:"leader"`
@@ -329,7 +334,7 @@ type ShardStatus struct {
 	Term      uint64          `json:"term"`
 	Keys      uint64          `json:"keys"`
 	Bytes     uint64          `json:"bytes"`
-	// Alarm: in which slots replicas differed when they were last compared; empty: in none.
+	// Alarm names the slots in which replicas differed at the last comparison; empty if none did.
 	Alarm string `json:"alarm,omitempty"`
 	// ClockStepMs is an outage so long, by the nodes' clocks, that TTLs do not count it until Admin.AcceptClockStep is
 	// called; 0: there is none.
@@ -340,11 +345,15 @@ type ShardStatus struct {
 type ReplicaStatus struct {
 	ID   shard.ReplicaID `json:"id"`
 	Node string          `json:"node"`
-	// Role: "leader", "follower", "candidate", "shutdown"; empty: its node was not reached, or does not run it yet. Then only what the
-	// map says of it is known.
+	// Role is "leader", "follower", "candidate" or "shutdown". It is empty if the node was unreachable or does not run
+	// the replica yet; then only the fields that come from the map are set.
 	Role string `json:"role"`
-	// State: "ok"; "catching up": it has no vote yet, or lacks much of what others have; "damaged": it lost data and is to be replaced;
-	// "being replaced": a fresh one will begin in its place; empty: its node was not reached.
+	// State is one of:
+	//   - "ok";
+	//   - "catching up": it is not a voter yet, or far behind;
+	//   - "damaged": it has lost data and must be replaced;
+	//   - "being replaced";
+	//   - empty: its node was unreachable.
 	State         string `json:"state,omitempty"`
 	Voter         bool   `json:"voter"`
 	Term          uint64 `json:"term"`
@@ -353,7 +362,7 @@ type ReplicaStatus struct {
 	SnapshotIndex uint64 `json:"snapshot_index"`
 	Keys          uint64 `json:"keys"`
 	Bytes         uint64 `json:"bytes"`
-	// Checksum of the contents; replicas that have applied the same index have the same.
+	// Checksum of the contents. It is equal on replicas that have applied the same index.
 	Checksum uint64 `json:"checksum,string"`
 }
 

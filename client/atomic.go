@@ -9,66 +9,66 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Batch is what Atomic does: if all comparisons hold, or there are none, the operations of Then, else those of Else.
+// Batch is a transaction for [Client.Atomic]. If all comparisons in If are true, or there are none, Then runs;
+// otherwise Else does.
 //
-// All keys must share a slot. A hash tag puts them together: of "{order-7}:total" and "{order-7}:items", only "order-7" is
-// hashed. At most 1024 operations and comparisons, and 16 MiB of keys and values, unless the cluster is configured otherwise. The values that are appended
-// to may come to 64 MiB.
+// All keys must be in one slot. Use a hash tag: of "{order-7}:total" and "{order-7}:items", only "order-7" is hashed.
+// By default a batch may have 1,024 operations and comparisons and 16 MiB of keys and values. The values that it
+// appends to may total 64 MiB.
 type Batch struct {
 	If         []Comparison
 	Then, Else []Op
 }
 
-// Comparison holds a key against what is expected of it, as it is before the batch.
+// Comparison is a condition on a key, evaluated before the batch's operations.
 type Comparison struct{ message *ostrakapb.Comparison }
 
-// Exists holds if there is such a key.
+// Exists is true if the key exists.
 func Exists(key []byte) Comparison {
 	return Comparison{&ostrakapb.Comparison{Key: key, Expected: &ostrakapb.Comparison_Exists{Exists: true}}}
 }
 
-// Absent holds if there is no such key.
+// Absent is true if the key does not exist.
 func Absent(key []byte) Comparison {
 	return Comparison{&ostrakapb.Comparison{Key: key, Expected: new(ostrakapb.Comparison_Exists)}}
 }
 
-// VersionIs holds if the key has this version, which an earlier answer told; 0: if there is no such key.
+// VersionIs is true if the key has this version. Version 0 means that the key does not exist.
 func VersionIs(key []byte, version uint64) Comparison {
 	return Comparison{&ostrakapb.Comparison{Key: key, Expected: &ostrakapb.Comparison_Version{Version: version}}}
 }
 
-// ValueIs holds if the key exists and has this value.
+// ValueIs is true if the key exists and has this value.
 func ValueIs(key, value []byte) Comparison {
 	return Comparison{&ostrakapb.Comparison{Key: key, Expected: &ostrakapb.Comparison_Value{Value: value}}}
 }
 
-// BatchResult is what a batch that was done came to.
+// BatchResult is the result of a batch that was applied.
 type BatchResult struct {
-	// Met: all comparisons held, and Then was done. False: Else was.
+	// Met reports whether all comparisons were true and Then ran. Otherwise Else ran.
 	Met bool
-	// Version of every key that the batch has written; 0: it wrote none.
+	// Version is the new version of every key that the batch wrote; 0 if it wrote none.
 	Version uint64
-	// Results has one for each operation that was done, in order.
+	// Results has one result per operation that ran, in order.
 	Results []OpResult
-	// State has a Token of what was written; an empty one where nothing was.
+	// State provides a token for reading the batch's writes. The token is empty if there were none.
 	State
 }
 
-// OpResult is what one operation of a batch came to.
+// OpResult is the result of one operation in a batch.
 type OpResult struct {
-	// Value is, of Get, the key's state; nil: it does not exist. With ReturnPrevious, its state before the operation.
+	// Value is what Get read, or with [ReturnPrevious] the value before the operation; nil if the key did not exist.
 	Value *Value
-	// Number is the new value of an Increment, and the length of an Append's in bytes.
+	// Number is the new value after Increment, or the new length in bytes after Append.
 	Number int64
-	// Deleted: the key of a Delete existed, and is gone.
+	// Deleted reports whether the key of a Delete existed.
 	Deleted bool
 }
 
-// BatchError says which part of a batch kept all of it from being done. errors.Is and errors.As find the reason behind it, which is
-// what the operation would have failed with by itself: ErrConditionNotMet, also of a comparison where there is no Else,
-// ErrNotInteger, ErrOverflow, ErrNotFound, ErrLimit.
+// BatchError names the comparison or operation that made a batch fail. It wraps the cause: [ErrConditionNotMet] (also
+// for a false comparison without Else), [ErrNotInteger], [ErrOverflow], [ErrNotFound] or [ErrLimit].
 type BatchError struct {
-	// Part is "if", "then" or "else", Index the place in it, from 0, and Key the key there.
+	// Part is "if", "then" or "else". Index is the position in it, from 0, and Key the key there.
 	Part  string
 	Index int
 	Key   []byte
@@ -82,12 +82,11 @@ func (e *BatchError) Unwrap() error { return e.Err }
 
 var atomicOp = declareWrite("atomic", (*ostrakapb.OpResult).GetAtomic, (*ostrakapb.AtomicResponse).GetVersion, nil)
 
-// Atomic does several operations on keys of one slot together, or none of them. Nobody sees anything between, and each operation sees what
-// those before it have done. It is done once, however often the client has to send it, as every write is.
+// Atomic applies a batch all or nothing. No reader sees an intermediate state, and each operation sees the effects of
+// those before it. Like every write, it is applied at most once however often the client retries.
 //
-// Errors: a *BatchError where a comparison does not hold and there is no Else, or an operation can't be done; a *CrossSlotError
-// (ErrCrossSlot); ErrUnsupported as long as the cluster's format level is below 3; ErrUnavailable, ErrLimit, ErrInvalid. Nothing was
-// written then. ErrOutcomeUnknown.
+// Errors: [*BatchError], [*CrossSlotError], [ErrUnsupported] below format level 3, [ErrUnavailable], [ErrLimit],
+// [ErrInvalid], after all of which nothing was written; and [ErrOutcomeUnknown].
 func (c *Client) Atomic(ctx context.Context, b Batch) (BatchResult, error) {
 	req, size, err := c.atomicRequest(b)
 	if err == nil {
@@ -177,7 +176,7 @@ func (c *Client) atomicRequest(b Batch) (*ostrakapb.AtomicRequest, int, error) {
 		}
 	}
 	if len(req.ThenOps)+len(req.ElseOps) == 0 {
-		return nil, 0, &InvalidError{Field: "then", Message: "there is nothing to do"}
+		return nil, 0, &InvalidError{Field: "then", Message: "the batch has no operations"}
 	}
 	return req, size, nil
 }
@@ -188,7 +187,8 @@ func (b *Batch) result(resp *ostrakapb.AtomicResponse) (BatchResult, error) {
 	switch unmet, failed := int(resp.GetUnmet()), int(resp.GetFailed()); {
 	case resp.GetDone() && len(results) == len(ops):
 	case !resp.GetDone() && len(results) == 1 && failed < len(ops):
-		return BatchResult{}, &BatchError{Part: part, Index: failed, Key: ops[failed].key, Err: ops[failed].cause(results[0])}
+		return BatchResult{}, &BatchError{Part: part, Index: failed, Key: ops[failed].key,
+			Err: ops[failed].cause(results[0])}
 	case !resp.GetDone() && !resp.GetMet() && unmet < len(b.If):
 		return BatchResult{}, &BatchError{Part: "if", Index: unmet, Key: b.If[unmet].message.GetKey(), Err: ErrConditionNotMet}
 	default:

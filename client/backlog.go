@@ -20,7 +20,8 @@ const (
 )
 
 // errBacklog is one for all: to make an error takes as long as the rest of holding a call back.
-var errBacklog = &OverloadedError{RetryAfter: throttleSpread, Message: "more calls wait for the shard than it answers in half the time that they have"}
+var errBacklog = &OverloadedError{RetryAfter: throttleSpread,
+	Message: "the shard's backlog would take more than half of the call's timeout"}
 
 // backlog is the calls that are under way to a shard. It keeps out those that would come too late: by Little's law one more will take as long as
 // there are calls, divided by the pace at which they are answered.

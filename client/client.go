@@ -13,8 +13,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Client talks to one cluster. All methods are safe for use by many goroutines; one Client per process is
-// enough, and shares its connections among them.
+// Client is a connection to one cluster. It is safe for concurrent use, and all goroutines share its connections, so
+// one Client is enough for a process.
 type Client struct {
 	cfg       config
 	endpoints []string
@@ -42,11 +42,14 @@ type Client struct {
 	underWay atomic.Int64
 }
 
-// New reaches a cluster through any of its nodes' addresses ("host:port") and fetches its map; after that the
-// client finds the other nodes by itself.
+// New connects to a cluster and fetches its shard map. One reachable endpoint is enough; the client discovers the other
+// nodes.
 //
-// Errors: ErrNoEndpoint if no endpoint answered, ErrNotBootstrapped if one answered that belongs to no cluster
-// yet, ErrInvalid for a bad option. New tries each endpoint once, unless given [WithWaitForReady].
+// An endpoint is "host:port" or "http://host:port". An item may also be a list, separated by commas or spaces.
+// Connections honor HTTPS_PROXY and NO_PROXY unless [WithDialer] is given.
+//
+// New tries each endpoint once, unless [WithWaitForReady] is given. Errors: [ErrNoEndpoint], [ErrNotBootstrapped], and
+// [ErrInvalid] for a bad endpoint or option.
 func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, error) {
 	cfg, err := newConfig(opts)
 	if err != nil {
@@ -91,7 +94,7 @@ func (c *Client) start(ctx context.Context) error {
 		case c.routes.Load() != nil:
 			return nil
 		case errors.Is(err, ErrNotBootstrapped):
-			return fmt.Errorf("%w; make a cluster with `ostraka cluster bootstrap --nodes ID=ADDRESS,…`", err)
+			return fmt.Errorf("%w; create a cluster with `ostraka cluster bootstrap --nodes ID=ADDRESS,…`", err)
 		case errors.Is(err, ErrUnavailable):
 			return fmt.Errorf("%w: %w", ErrNoEndpoint, err)
 		case err == nil:
@@ -101,9 +104,9 @@ func (c *Client) start(ctx context.Context) error {
 	})
 }
 
-// Close ends the calls that are under way, closes all connections and waits for the client's goroutines.
-// Writes that were sent and not answered report ErrOutcomeUnknown. Where a [Client.Lock] has just been given up, it waits for up to a second until the cluster
-// knows. Close may be called again.
+// Close cancels calls in flight, closes all connections and waits for the client's goroutines. Writes that were sent
+// and not answered fail with [ErrOutcomeUnknown]. If a [Client.Lock] call was just abandoned, Close waits up to a
+// second for it to leave the lock's queue. Close is idempotent.
 func (c *Client) Close() error {
 	c.leases.finish()
 	c.refresher.mu.Lock()
@@ -118,11 +121,11 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Map returns the map by which the client routes at the moment. It is immutable.
+// Map returns the shard map that the client currently routes by. The map is immutable.
 func (c *Client) Map() *shard.Map { return c.routes.Load().m }
 
-// ShardOf returns the shard that holds a key by the map known here.
+// ShardOf returns the shard that holds a key, according to [Client.Map].
 func (c *Client) ShardOf(key []byte) shard.ID { return c.Map().ShardOf(shard.SlotOf(key)) }
 
-// ClusterID returns the identity that the cluster was given at its bootstrap.
+// ClusterID returns the ID that the cluster was given at bootstrap.
 func (c *Client) ClusterID() string { return *c.cluster.id.Load() }

@@ -6,17 +6,17 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// SetOption changes what Set does.
+// SetOption configures [Client.Set] and [Set].
 type SetOption interface {
 	set(*ostrakapb.SetRequest) error
 }
 
-// DeleteOption changes what Delete does.
+// DeleteOption configures [Client.Delete] and [Delete].
 type DeleteOption interface {
 	delete(*ostrakapb.DeleteRequest) error
 }
 
-// WriteOption is for Set and Delete.
+// WriteOption is both a [SetOption] and a [DeleteOption].
 type WriteOption interface {
 	SetOption
 	DeleteOption
@@ -30,17 +30,19 @@ func WithTTL(ttl time.Duration) SetOption {
 			return err
 		}
 		if req.KeepTtl {
-			return &InvalidError{Field: "ttl", Message: "contradicts keeping the TTL"}
+			return &InvalidError{Field: "ttl", Message: "cannot be combined with keeping the TTL"}
 		}
 		req.TtlMs = millis
 		return nil
 	})
 }
 
-// WithLease attaches the key to another: it lives as long as that one does, and expires or is deleted with it. [Client.Grant] makes a key
-// for that, but any will do that has the same {tag}, so that they share a slot, is 1 KiB long at most, and is not attached itself. A later
-// Set without WithLease or KeepTTL detaches the key, and so do Expire and Persist. Where there is no such lease, nothing is written:
-// ErrLeaseLost. Up to 1024 keys and 64 MiB can be attached to one. In a [Batch] the lease may be written by an operation before.
+// WithLease attaches the key to a lease: it is removed when the lease's key expires or is deleted. [Client.Grant]
+// creates such a key, but any key will do that has the same {tag}, is at most 1 KiB long and is not attached to a lease
+// itself. In a [Batch], an earlier operation may write it.
+//
+// If the lease does not exist, the write fails with [ErrLeaseLost]. A lease holds up to 1,024 keys and 64 MiB. Expire,
+// Persist, and a Set without WithLease or [KeepTTL] detach the key.
 func WithLease(lease []byte) SetOption {
 	return setOption(func(req *ostrakapb.SetRequest) error {
 		if len(lease) == 0 {
@@ -51,11 +53,11 @@ func WithLease(lease []byte) SetOption {
 	})
 }
 
-// KeepTTL leaves the key the TTL that it has, or the lease.
+// KeepTTL keeps the key's current TTL or lease.
 func KeepTTL() SetOption {
 	return setOption(func(req *ostrakapb.SetRequest) error {
 		if req.TtlMs != 0 {
-			return &InvalidError{Field: "keep_ttl", Message: "contradicts a TTL"}
+			return &InvalidError{Field: "keep_ttl", Message: "cannot be combined with a TTL"}
 		}
 		req.KeepTtl = true
 		return nil
@@ -70,22 +72,21 @@ func IfAbsent() SetOption {
 	})
 }
 
-// IfExists writes or deletes only if the key exists. Without it, deleting nothing is a result; with it, a lost
-// condition.
+// IfExists writes or deletes only if the key exists. With it, deleting a missing key fails with [ErrConditionNotMet].
 func IfExists() WriteOption {
 	return conditionOption(func(at **ostrakapb.Condition) error {
 		return condition(at, &ostrakapb.Condition{Condition: &ostrakapb.Condition_IfExists{IfExists: true}})
 	})
 }
 
-// IfVersion writes or deletes only if the key has this version, which an earlier answer told.
+// IfVersion writes or deletes only if the key has this version.
 func IfVersion(version uint64) WriteOption {
 	return conditionOption(func(at **ostrakapb.Condition) error {
 		return condition(at, &ostrakapb.Condition{Condition: &ostrakapb.Condition_IfVersion{IfVersion: version}})
 	})
 }
 
-// ReturnPrevious asks for the key's state before the write, also where the condition was not met.
+// ReturnPrevious returns the key's value before the write, in the result or in the [ConditionError].
 func ReturnPrevious() WriteOption { return previousOption{} }
 
 func condition(at **ostrakapb.Condition, c *ostrakapb.Condition) error {

@@ -1,4 +1,4 @@
-// Package client is the Go client of an Ostraka cluster.
+// Package client is the Go client for Ostraka.
 //
 //	c, err := client.New(ctx, []string{"127.0.0.1:7400"})
 //	if err != nil { … }
@@ -6,112 +6,95 @@
 //	_, err = c.Set(ctx, []byte("greeting"), []byte("hello"), client.WithTTL(time.Hour))
 //	v, err := c.Get(ctx, []byte("greeting")) // v.Value, v.Version, v.TTL
 //
-// Any node's address will do as an endpoint: the client fetches the cluster's map from it, and then sends each
-// key to the leader of its shard directly. One Client serves a whole process; all methods may be called from
-// many goroutines, and a context that ends, ends the call.
+// Any node's address works as an endpoint. The client fetches the shard map from it, and then sends each request
+// directly to the leader of the key's shard. A [Client] is safe for concurrent use, and one is enough for a process.
 //
 // # Reads
 //
-// Reads are linearizable: they see every write that was acknowledged before they began, whoever made it. Others cost less:
+// Reads are linearizable by default: a read sees every write that was acknowledged before it began. Options trade that
+// for speed:
 //
-//   - [Stale] sees some past state, of any replica, and works without a leader.
-//   - [StaleWithin] bounds how old it may be. What a replica can't show is asked of the leader, or refused with [OrFail].
-//   - [ByLease] is as good as linearizable while clocks run alike, where the nodes are told to allow it.
+//   - [Stale] reads from any replica, works without a leader, and may miss recent writes.
+//   - [StaleWithin] bounds the staleness. If the replica cannot prove the bound, the client asks the leader.
+//   - [ByLease] skips the leader's quorum check, relying on clock rates, if the nodes are configured to allow it.
 //
-// Answers tell which [State] they show, and State.Token names it: with [AtLeast] a later read, at any level and of any process, sees no less.
-// So a session that keeps the token of what it has read and written ([MergeTokens]) sees its own writes and never goes back in time:
+// Results carry a [State] whose token makes a later read, in any process, see at least that state. This gives
+// read-your-writes and monotonic reads on top of stale reads (see also [MergeTokens]):
 //
 //	set, err := c.Set(ctx, key, value)
 //	v, err := c.Get(ctx, key, client.Stale(), client.AtLeast(set.Token()))
 //
-// Reads are sent again as often as the deadline allows.
+// [WithNearCache] serves stale reads from the process's memory. [WithHedging] sends a slow one to a second replica.
 //
-// Two options make stale reads faster still: [WithNearCache] answers them in this process, as new as they demand, and [WithHedging] asks a second
-// replica where the first takes long.
+// # Writes and their errors
 //
-// # Writes, and the two ways in which they fail
+// A write that returns nil is in the logs of a majority of its shard's replicas. A write that returns an error is in
+// one of two states:
 //
-// A write that returns nil is on the disks of a majority. A write that fails is one of two things, which are
-// never merged:
+//   - Not applied: [ErrUnavailable], or an error that names the fault, such as [ErrConditionNotMet], [ErrLimit] or
+//     [ErrInvalid]. After ErrUnavailable it is safe to retry.
+//   - [ErrOutcomeUnknown]: the write was sent and may have been applied, or may still be. A plain Set or Delete can be
+//     repeated if no one else writes the key. Otherwise read the key, or use a condition ([IfVersion],
+//     [Client.CompareAndSet]) so that a repeat cannot apply twice.
 //
-//   - not done: [ErrUnavailable], or an error that says what was wrong with it ([ErrLimit], [ErrInvalid],
-//     [ErrNotInteger], …). Nothing was changed. The client has tried again itself until the deadline; the
-//     caller may too.
-//   - [ErrOutcomeUnknown]: a request was sent, and what became of it could not be learnt: the deadline came first, or
-//     the cluster does not know any more. It may have been done, or may yet be. What to do depends on the write: a
-//     plain Set or Delete can be repeated if nobody else writes the key; otherwise read the key, or make the write
-//     conditional ([IfVersion], [Client.CompareAndSet]), so that a repetition cannot do it twice.
+// # Retries are applied once
 //
-// # Exactly once
+// When a connection breaks or a leader changes, the client retries the write with the same request ID until the
+// deadline. The shard recognizes the ID and returns the first result, so every write, Increment and Append included, is
+// applied at most once.
 //
-// A write whose answer did not come, because its connection broke, its node fell silent or its leader lost office, is
-// sent again by the client until the deadline, and yet done once: the shard knows it by its number, and answers what
-// the first sending came to. That holds for every write, an Increment and an Append too, and for a condition that was
-// not met, whatever the key holds by then.
+// A shard remembers a client for an hour after its last write, or less if more than 65,536 clients write to it. It
+// keeps up to 16,384 unacknowledged results per client and 16 MiB for all clients; a previous value over 64 KiB is not
+// kept. A retry beyond these limits fails with [ErrOutcomeUnknown] and is not applied again. A call that the
+// application repeats is a new write.
 //
-// A shard keeps a client for an hour after its last write, or shorter where more than 65,536 clients wrote to it
-// meanwhile, and for each the results that it waits for: up to 16,384, and 16 MiB for all clients together. Of a Set or
-// Delete that returns a previous value of more than 64 KiB it keeps only that it was done. A write that is sent again
-// later than that is reported as [ErrOutcomeUnknown]; it is never done twice. What a caller repeats itself is another
-// write to the cluster, and so is what it does after its process was started again.
+// # Several keys
 //
-// A condition that was not met is an error of its own, [ErrConditionNotMet], so that it cannot be overlooked; as
-// a [*ConditionError] it tells the version that the key has.
+// [Client.Atomic] applies operations on keys of one slot all or nothing, subject to comparisons. A hash tag, as in
+// "{order-7}:total", puts keys in one slot. [Client.MultiGet], [Client.MultiSet] and [Client.MultiDelete] take keys of
+// any shards, send up to 256 keys or 1 MiB per request, and are not atomic. [Client.Scan] iterates over a range in key
+// order.
 //
-// # Several keys at once
+// # Watches
 //
-// [Client.Atomic] does several operations on keys of one slot together or not at all, if some comparisons hold. A hash tag, as in
-// "{order-7}:total", puts keys into one slot.
-//
-// # Many keys
-//
-// [Client.MultiGet], [Client.MultiSet] and [Client.MultiDelete] join the keys of each node into requests of
-// up to 256 keys or 1 MiB, and report for each key; they are not atomic. [Client.Scan] merges the shards'
-// keys into one ordered sequence with a page of each shard in memory, and is resumed with [After].
-//
-// # Changes
-//
-// [Client.Watch] follows the keys of a range: every change once, those of a key in order, over failures of nodes and changes of leaders. A
-// [Token] says how far a watch is, and another watch goes on from it. Nodes hold the latest changes only: a watch that is
-// too late ends with a [*CompactedError], which tells where to begin again.
+// [Client.Watch] delivers every change in a range once, in order per key, across node failures and leader changes. A
+// [Token] resumes a watch. Nodes keep only recent changes: a watch that falls too far behind ends with a
+// [*CompactedError].
 //
 // # Leases and locks
 //
-// [Client.Grant] makes a key that this client keeps alive, and [WithLease] attaches others to it: they vanish with it, all at once, when
-// the client is done or dead. [Client.Lock] builds a lock on that. What a lock can't promise, and how its fencing token makes up for it, is
-// said at [Lock]: read that before you rely on one.
+// [Client.Grant] creates a key that the client keeps alive, and [WithLease] ties other keys to it. [Client.Lock] is a
+// distributed lock with a fencing token; read [Lock] for its limits before relying on it.
 //
-// # Time
+// # Timeouts and overload
 //
-// A call ends at its context's deadline, or after [WithTimeout] if it has none. Within it, a read that a node
-// leaves unanswered for [WithAttemptTimeout] goes to another replica, a write only if the node says nothing at all;
-// retries pause with jitter and draw from one budget ([WithRetryBudget]).
+// A call ends at its context's deadline, or after [WithTimeout] if there is none. Until then it is retried with
+// jittered backoff, within a budget shared by all calls ([WithRetryBudget]). [WithAttemptTimeout] says when to try
+// another replica.
 //
-// A shard of which more is asked than it can do refuses what has waited for too large a part of its time. While it goes on with that, the client
-// sends little more than is answered, and other calls fail at once, with an [*OverloadedError] that says when to come back: waiting for their
-// deadline would not help them, and only make others late. So does a call that finds over 1024 under way, and more before its shard than that has lately
-// answered in half the time that the call is given. The keys of a multi-operation wait for their turn instead, for up to half of its time, as long as
-// the shard answers some and fewer calls are under way.
+// An overloaded shard rejects requests that have queued for too long. While that lasts, the client sends little more
+// than the shard answers and fails other calls at once with an [*OverloadedError]. It does the same when over 1,024
+// calls are in flight and the shard's backlog would take more than half of the call's timeout. Multi-key calls wait
+// instead, for up to half of their timeout, as long as the shard makes progress.
 //
-// # Tracing and metrics
+// # One client, one cluster
 //
-// [WithTracing] and [WithMetrics] tell OpenTelemetry of each call, retries included.
+// A Client stays bound to the cluster that [New] found. If another cluster takes over its addresses, calls, watches and
+// leases fail with [ErrWrongCluster].
 //
-// # Tests
+// # Telemetry and tests
 //
-// Package clienttest runs a cluster of real nodes inside a test's process.
+// [WithTracing] and [WithMetrics] report to OpenTelemetry. Package [github.com/ostraka-db/ostraka/client/clienttest]
+// runs a real cluster inside a test.
 //
-// # Inside
+// # Implementation
 //
-// The package owns routing, retries and the client's end of sessions (session.go). It refuses to know what nodes do with requests:
-// everything it learns comes from answers, and of errors it reads the typed detail (errors.go), never the text. Read routes.go for the map
-// and the leaders, then call.go for the way of one operation; atomic.go, multirounds.go and scan.go build on both; watch.go and watchfeed.go follow
-// changes, and nearcache.go what they leave true; hedge.go asks twice; lease.go keeps keys alive; throttle.go holds back what an overloaded shard would refuse, backlog.go what would wait too long; node.go has the connections, and how the
-// client knows that a request has left.
+// The package owns routing, retries and the client's side of sessions. It learns about nodes only from their answers,
+// and reads the typed detail of an error (errors.go), never its text. Start with routes.go (the map and the leaders),
+// retry.go (the retry loop and its policies) and operation.go (how an operation is declared). keycall.go and
+// multicall.go send requests, over a shared stream (pipeline.go) or a unary RPC (rpc.go).
 //
-// Goroutines: calls run on their callers'. Fetching a newer map has one of its own (routes.go), and each shard that is
-// watched two (watchfeed.go), each lease one (lease.go), a near cache one and one more for each shard (nearcache.go), all joined by Close; multi-operations and scans start some that end before they return. A
-// Client's mutable state is the pointer to the immutable routes with an atomic leader for each shard, the pool of connections,
-// the feeds of its watches, the sessions' numbers, the throttles and the retry budget, the last five behind mutexes of their own, none held during
-// a call.
+// Calls run on the caller's goroutine. Close joins all others: one for a map fetch, three per node's stream, two per
+// watched shard, one per lease, and for a near cache one plus one per shard. Those of multi-key calls and scans end
+// before the call returns. No mutex that is shared by all calls is held during an RPC.
 package client

@@ -43,7 +43,8 @@ func TestBadEndpointsAreExplained(t *testing.T) {
 		"a:-1":                 "1 to 65535",
 	} {
 		_, err := new(config).parseEndpoints([]string{given})
-		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) ||
+			strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: got %v, want %q", given, err, want)
 		}
 	}

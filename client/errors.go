@@ -12,59 +12,57 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// The errors of this package, to be told apart with errors.Is. A write that failed matches exactly one of
-// ErrUnavailable (nothing was changed, sending it again is safe), ErrOutcomeUnknown (it may have been done,
-// or may yet be), or an error that says why the cluster refused it for good.
+// Errors to test for with [errors.Is]. A failed write matches exactly one of [ErrUnavailable] (not applied, safe to
+// retry), [ErrOutcomeUnknown] (possibly applied), or an error that says why the cluster rejected it.
 var (
-	// ErrNotFound: the key does not exist, or has expired.
+	// ErrNotFound means that the key does not exist or has expired.
 	ErrNotFound = errors.New("key not found")
-	// ErrConditionNotMet: the key was not as the write demanded, and nothing was written. The error is a
-	// *ConditionError, which carries the key's version.
+	// ErrConditionNotMet means that a write's condition was false, and nothing was written. See [ConditionError].
 	ErrConditionNotMet = errors.New("condition not met")
-	// ErrUnavailable: not done, within the deadline no node that could have done it took it. Safe to retry.
+	// ErrUnavailable means that no node served the call before its deadline. Nothing was written; it is safe to retry.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrOutcomeUnknown: the write reached a node, and what became of it could not be learnt within the deadline. It may have
-	// been done, or may yet be done.
+	// ErrOutcomeUnknown means that a write was sent but its result was not learned in time. It may have been applied,
+	// or may still be.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	// ErrNotBootstrapped: the node does not belong to a cluster yet. Matches ErrUnavailable too.
+	// ErrNotBootstrapped means that the node is not part of a cluster yet. It also matches ErrUnavailable.
 	ErrNotBootstrapped error = &unavailableError{"not bootstrapped"}
-	// ErrNoEndpoint: none of the endpoints answered. Matches ErrUnavailable too.
+	// ErrNoEndpoint means that none of the endpoints answered. It also matches ErrUnavailable.
 	ErrNoEndpoint error = &unavailableError{"no endpoint answered"}
-	// ErrOverloaded: more is asked of the key's shard than it can do. Not done; the error is an *OverloadedError, which says when to come
-	// back. Matches ErrUnavailable too.
+	// ErrOverloaded means that the key's shard has more requests than it can serve. [OverloadedError] says when to
+	// retry. It also matches ErrUnavailable.
 	ErrOverloaded error = &unavailableError{"overloaded"}
-	// ErrMemory: a node that holds the key's shard is over its memory limit, and the write would take more. Not done, and not
-	// tried again by the client: room comes by deletes and expiry. The error is a *MemoryError. Matches ErrUnavailable too.
+	// ErrMemory means that the write needs memory and a node of its shard is over its limit. The client does not retry
+	// it: memory is freed only by deletes, expiry and eviction. See [MemoryError]. It also matches ErrUnavailable.
 	ErrMemory error = &unavailableError{"over the memory limit"}
-	// ErrTooOld: no replica could show that its state is as new as the read demands; see OrFail. Of a read that was not stale: what it
-	// demands to see is not in the cluster any more. Matches ErrUnavailable too.
-	ErrTooOld error = &unavailableError{"no state that is new enough"}
-	// ErrScanLost: the moment that a Consistent scan shows is not held any more. What it has yielded is right; begin again for the rest. Matches
-	// ErrUnavailable too.
-	ErrScanLost error = &unavailableError{"the scan's moment is lost"}
-	// ErrLimit: something is over a limit, and nothing was written. The error is a *LimitError.
+	// ErrTooOld means that no replica was fresh enough for a read with [OrFail], or that the token given to [AtLeast]
+	// is ahead of the shard's leader. It also matches ErrUnavailable.
+	ErrTooOld error = &unavailableError{"no replica is fresh enough"}
+	// ErrScanLost means that the snapshot of a [Consistent] scan is no longer held. The items returned so far are
+	// correct; start a new scan for the rest. It also matches ErrUnavailable.
+	ErrScanLost error = &unavailableError{"the scan's snapshot has expired"}
+	// ErrLimit means that a request exceeds a limit, and nothing was written. See [LimitError].
 	ErrLimit = errors.New("over a limit")
-	// ErrInvalid: an argument is missing or contradicts another. The error is an *InvalidError.
+	// ErrInvalid means that an argument is missing, out of range or conflicts with another. See [InvalidError].
 	ErrInvalid = errors.New("invalid argument")
-	// ErrNotInteger: Increment met a value that is not a decimal int64.
+	// ErrNotInteger means that Increment found a value that is not a decimal int64.
 	ErrNotInteger = errors.New("value is not an integer")
-	// ErrOverflow: Increment would leave the range of int64.
+	// ErrOverflow means that the result of Increment would not fit an int64.
 	ErrOverflow = errors.New("integer overflow")
-	// ErrAlreadyMember: Bootstrap met a node that belongs to a cluster, or to another plan.
+	// ErrAlreadyMember means that Bootstrap found a node that belongs to another cluster, or to another bootstrap.
 	ErrAlreadyMember = errors.New("node already belongs to a cluster")
 	// ErrWrongCluster means that a token is from another cluster, or that the client's addresses now lead to another,
 	// as after the cluster was created anew. That cluster was neither read nor written. To use it, call New again.
 	ErrWrongCluster = errors.New("wrong cluster")
-	// ErrUnsupported: the request needs a feature or format level that the cluster does not have.
+	// ErrUnsupported means that the request needs a feature or format level that the cluster lacks.
 	ErrUnsupported = errors.New("not supported by the cluster")
-	// ErrCompacted: a watch was too late, or too slow: changes that it needs are not held any more. The error is a *CompactedError,
-	// which says where to begin again.
+	// ErrCompacted means that a watch needs changes that the cluster no longer keeps. See [CompactedError].
 	ErrCompacted = errors.New("compacted")
-	// ErrCrossSlot: the keys of an atomic batch are of different slots. The error is a *CrossSlotError.
+	// ErrCrossSlot means that the keys of an atomic batch are in different slots. See [CrossSlotError].
 	ErrCrossSlot = errors.New("keys of different slots")
-	// ErrLeaseLost: the lease has expired or was deleted, or there never was one of that name. As a write's error: not done.
+	// ErrLeaseLost means that the lease has expired, was deleted or never existed. A write that returns it was not
+	// applied.
 	ErrLeaseLost = errors.New("the lease is lost")
-	// ErrClosed: the client was closed, or the watch, lease or lock that the error is of. Nothing was sent.
+	// ErrClosed means that the client, watch, lease or lock was closed. Nothing was written.
 	ErrClosed = errors.New("closed")
 )
 
@@ -74,11 +72,11 @@ type unavailableError struct{ text string }
 func (e *unavailableError) Error() string        { return e.text }
 func (e *unavailableError) Is(target error) bool { return target == ErrUnavailable }
 
-// ConditionError is the answer to a write whose condition was not met. errors.Is(err, ErrConditionNotMet).
+// ConditionError is the error of a write whose condition was false. It matches [ErrConditionNotMet].
 type ConditionError struct {
-	// Version is the key's version now; 0: the key does not exist.
+	// Version is the key's current version; 0 if the key does not exist.
 	Version uint64
-	// Previous is the key's state, where the write asked for it with ReturnPrevious.
+	// Previous is the key's current value, if [ReturnPrevious] was given.
 	Previous *Value
 }
 
@@ -92,13 +90,13 @@ func (e *ConditionError) Error() string {
 // Is makes errors.Is(err, ErrConditionNotMet) true.
 func (e *ConditionError) Is(target error) bool { return target == ErrConditionNotMet }
 
-// LimitError names the limit that a request broke. errors.Is(err, ErrLimit).
+// LimitError names the limit that a request exceeded. It matches [ErrLimit].
 type LimitError struct {
 	// Limit is the limit's name, as in the server's configuration: "key_bytes_max", "value_bytes_max", ….
 	Limit string
-	// Max is the most allowed and Got what the request had, in bytes or pieces as the name says; 0: not known.
+	// Max is the limit and Got the request's size or count, in the unit of the name; 0 if unknown.
 	Max, Got int64
-	// Message is the server's explanation, for people; it may be empty.
+	// Message is the server's explanation. It may be empty.
 	Message string
 }
 
@@ -115,10 +113,10 @@ func (e *LimitError) Error() string {
 // Is makes errors.Is(err, ErrLimit) true.
 func (e *LimitError) Is(target error) bool { return target == ErrLimit }
 
-// MemoryError says which node is over its memory limit. errors.Is(err, ErrMemory), and ErrUnavailable.
+// MemoryError names the node that is over its memory limit. It matches [ErrMemory] and [ErrUnavailable].
 type MemoryError struct {
 	Node string
-	// Used and Limit are the node's, in bytes; Used without what a snapshot under way holds.
+	// Used and Limit are in bytes. Used excludes memory held by a snapshot in progress.
 	Used, Limit int64
 }
 
@@ -129,7 +127,7 @@ func (e *MemoryError) Error() string {
 // Is makes errors.Is(err, ErrMemory) and errors.Is(err, ErrUnavailable) true.
 func (e *MemoryError) Is(target error) bool { return target == ErrMemory || target == ErrUnavailable }
 
-// InvalidError names the field of a request that is missing or contradicts another. errors.Is(err, ErrInvalid).
+// InvalidError names the argument that is invalid. It matches [ErrInvalid].
 type InvalidError struct {
 	Field   string
 	Message string
@@ -153,11 +151,12 @@ func checkRange(field string, n int, least, most int64) error {
 	return nil
 }
 
-// CrossSlotError names two keys of an atomic batch that are of different slots. errors.Is(err, ErrCrossSlot).
+// CrossSlotError names two keys of an atomic batch that are in different slots. It matches [ErrCrossSlot].
 type CrossSlotError struct{ Keys [2][]byte }
 
 func (e *CrossSlotError) Error() string {
-	return fmt.Sprintf("keys of different slots: %.80q and %.80q; a hash tag, as in {a}b, puts keys together", e.Keys[0], e.Keys[1])
+	return fmt.Sprintf("keys of different slots: %.80q and %.80q; give them the same hash tag, as in {a}x and {a}y",
+		e.Keys[0], e.Keys[1])
 }
 
 // Is makes errors.Is(err, ErrCrossSlot) true.
@@ -188,7 +187,7 @@ const (
 	verifyCluster
 	// askLeader: the replica is not known to be new enough for the read.
 	askLeader
-	// newWriteID: the shard does not know the write's session, or what became of its number, any more: see writeID.judge.
+	// newWriteID: the shard has forgotten the write's session or its result; see writeID.judge.
 	newWriteID
 )
 
@@ -357,13 +356,13 @@ func overtime(ctx context.Context, attempts int, last error, maybeDone bool) err
 	}
 	switch {
 	case maybeDone: // and it must not look like one that was not done
-		return fmt.Errorf("%w: %w after %d attempts, the last: %v", ErrOutcomeUnknown, cause, attempts, last)
+		return fmt.Errorf("%w: %w after %d attempts; last error: %v", ErrOutcomeUnknown, cause, attempts, last)
 	case last == nil:
 		return fmt.Errorf("%w: %w", ErrUnavailable, cause)
 	case errors.Is(last, ErrOutcomeUnknown): // of an attempt that only asked when a session may be born, or of another key
 		return fmt.Errorf("%w: %w after %d attempts", ErrUnavailable, cause, attempts)
 	}
-	return fmt.Errorf("%w: %w after %d attempts, the last: %w", ErrUnavailable, cause, attempts, last)
+	return fmt.Errorf("%w: %w after %d attempts; last error: %w", ErrUnavailable, cause, attempts, last)
 }
 
 // endOf is a context's error. Its cause is told, not wrapped: it is often what became of another call, as with errgroup, and would be

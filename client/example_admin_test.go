@@ -27,7 +27,7 @@ func administered(nodes int) (a *client.Admin, addresses []string, end func()) {
 	}
 }
 
-// It is safe to repeat: this node has been given the same plan before.
+// Bootstrap is idempotent: this node was already bootstrapped with the same spec.
 func ExampleAdmin_Bootstrap() {
 	a, addresses, end := administered(1)
 	defer end()
@@ -56,7 +56,7 @@ func ExampleAdmin_Replace() {
 	// Output: shard 1 gets a fresh replica
 }
 
-// A new cluster is at the highest level that its nodes know.
+// A new cluster is at the highest level that its nodes support.
 func ExampleAdmin_Upgrade() {
 	a, _, end := administered(1)
 	defer end()
@@ -66,7 +66,7 @@ func ExampleAdmin_Upgrade() {
 	// Output: raised: false <nil>
 }
 
-// A cluster that is a cache makes room by itself.
+// A cluster that is used as a cache evicts keys when memory is short.
 func ExampleAdmin_SetEviction() {
 	a, _, end := administered(1)
 	defer end()

@@ -10,7 +10,8 @@ import (
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
-// An order is paid: money moves between two accounts, and the order says so, all or nothing. The hash tag {acme} puts the keys together.
+// Pay an order: move money between two accounts and mark the order, all or nothing. The hash tag {acme} puts the keys
+// in one slot.
 func ExampleClient_Atomic() {
 	cluster, err := clienttest.Open() // a node in this process, where yours would be elsewhere
 	if err != nil {

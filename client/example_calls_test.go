@@ -14,7 +14,7 @@ import (
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
-// connected returns a client of a node in this process, where yours would be elsewhere: see [client.New]. end closes both.
+// connected returns a client of a node in this process, in place of one from [client.New]. end closes both.
 func connected(opts ...client.Option) (c *client.Client, end func()) {
 	cluster, err := clienttest.Open()
 	if err != nil {
@@ -71,7 +71,7 @@ func ExampleClient_Delete() {
 	// false false
 }
 
-// A write that is sent again because its answer was lost is done once, so the sum is right over all failures.
+// A retried write is applied once, so the sum stays right across failures.
 func ExampleClient_Increment() {
 	c, end := connected()
 	defer end()
@@ -153,7 +153,7 @@ func ExampleClient_Expire() {
 	// 0s
 }
 
-// Many keys of any shards share their requests to each node. Each has its own result.
+// Keys of any shards are batched by node. Each has its own result.
 func ExampleClient_MultiGet() {
 	c, end := connected()
 	defer end()
@@ -186,7 +186,7 @@ func ExampleClient_MultiGet() {
 	// true false true
 }
 
-// What a worker writes is gone soon after the worker is.
+// A worker's keys expire soon after the worker dies.
 func ExampleClient_Grant() {
 	c, end := connected()
 	defer end()
@@ -249,7 +249,7 @@ func ExampleClient_Persist() {
 	// Output: 0s <nil>
 }
 
-// Who has read a key before it was touched has to read it again.
+// Touch invalidates versions that were read earlier.
 func ExampleClient_Touch() {
 	c, end := connected()
 	defer end()
@@ -293,7 +293,7 @@ func ExampleClient_TokenOf() {
 	// Output: 1, <nil>
 }
 
-// One token stands for all writes of a session, in whichever shards.
+// One token covers a session's writes in all shards.
 func ExampleMergeTokens() {
 	c, end := connected()
 	defer end()
@@ -349,7 +349,7 @@ func ExampleOrFail() {
 	// Output: alice, <nil>
 }
 
-// What is deleted while the scan runs is shown all the same.
+// The scan still returns keys that are deleted while it runs.
 func ExampleConsistent() {
 	c, end := connected()
 	defer end()

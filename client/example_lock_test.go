@@ -11,8 +11,8 @@ import (
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
-// One at a time writes the report. Whoever has lost the lock without noticing can't spoil what a later holder has written: the write says that it
-// needs the lock.
+// Only the lock's holder writes the report. Each write is conditional on the lock, so a process that has lost it
+// without noticing cannot overwrite a later holder's work.
 func ExampleClient_Lock() {
 	cluster, err := clienttest.Open() // a node in this process, where yours would be elsewhere
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/ostraka-db/ostraka/client/clienttest"
 )
 
-// A program looks at its settings all the time, and others change them now and then. Nearly all looks are answered in this process, and still none
-// shows settings that were changed more than half a second ago.
+// Settings are read constantly and change rarely. Nearly all reads are cache hits, and none is more than half a second
+// stale.
 func ExampleWithNearCache() {
 	cluster, err := clienttest.Open() // a node in this process, where yours would be elsewhere
 	if err != nil {
@@ -46,7 +46,7 @@ func ExampleWithNearCache() {
 	// looked at a thousand times: green
 }
 
-// Whoever waits for an answer waits for no replica longer than ten milliseconds, as long as there is another that is well.
+// A stale read that has no answer after ten milliseconds also goes to a second replica.
 func ExampleWithHedging() {
 	cluster, err := clienttest.Open(clienttest.WithNodes(3), clienttest.WithShards(1)) // in this process, where yours would be elsewhere
 	if err != nil {

@@ -39,7 +39,7 @@ func Example() {
 	// Output: hello, 1h0m0s left
 }
 
-// Whoever writes the key first has it, for ten seconds. Client.Lock makes a whole lock of that.
+// The first writer owns the key for ten seconds. Client.Lock is a complete lock.
 func ExampleClient_Set_ifAbsent() {
 	c, end := connected()
 	defer end()
@@ -62,7 +62,7 @@ func ExampleClient_Set_ifAbsent() {
 	// somebody else has it
 }
 
-// Read, change, and write only if nobody wrote in between; a lost race is tried again with what is there now.
+// Optimistic concurrency: read, modify, and write only if the version is unchanged; otherwise retry.
 func ExampleIfVersion() {
 	c, end := connected()
 	defer end()
@@ -90,7 +90,7 @@ func ExampleIfVersion() {
 	// Output: some and more
 }
 
-// A long scan that goes on where it stopped when the cluster was away for longer than its calls could wait.
+// A long scan resumes where it stopped after an outage longer than its timeout.
 func ExampleClient_Scan() {
 	c, end := connected()
 	defer end()
@@ -120,7 +120,7 @@ func ExampleClient_Scan() {
 	// user:2 = bob
 }
 
-// Each item is written or not by itself.
+// Each item succeeds or fails independently.
 func ExampleClient_MultiSet() {
 	c, end := connected()
 	defer end()
@@ -145,7 +145,7 @@ func ExamplePrefix() {
 	// Output: [user:, user;)
 }
 
-// Follow keys, and go on after a restart of this program: the token says how far it is.
+// Watch keys, and resume from a saved token after the program restarts.
 func ExampleClient_Watch() {
 	c, end := connected()
 	defer end()
@@ -192,8 +192,8 @@ func ExampleClient_Watch() {
 	// set user:1 is now "alice"
 }
 
-// Keep a copy of some keys: what is there now, and every change from then on. The watch begins first, so that nothing falls between; a
-// change that the scan already showed is known by its version.
+// Mirror a range: its current contents, then every change. The watch starts before the scan so that nothing is missed;
+// versions identify changes that the scan already included.
 func ExampleClient_Watch_copy() {
 	c, end := connected()
 	defer end()

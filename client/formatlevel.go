@@ -27,7 +27,8 @@ func (c *Client) needLevel(ctx context.Context, need uint32, what string) error 
 		c.refresh(ctx)
 	}
 	if level := c.level.Load(); level < need {
-		return fmt.Errorf("%w: %s need format level %d, the cluster is at %d: `ostraka cluster upgrade` raises it", ErrUnsupported, what, need, level)
+		return fmt.Errorf("%w: %s need format level %d, but the cluster is at level %d; run `ostraka cluster upgrade`",
+			ErrUnsupported, what, need, level)
 	}
 	return nil
 }

@@ -22,17 +22,14 @@ const (
 	hushedFor = 100 * time.Millisecond
 )
 
-// WithHedging sends a stale read to another replica, too, when the first has not answered after some time, and takes the answer that comes
-// first. So a replica that stands still for a moment, for its garbage collector, its disk or its network, delays few reads by more than that. It is
-// for [Client.Get] and [Client.TTL] with [Stale] or [StaleWithin]; a linearizable read has one leader, and there is nobody else to ask.
+// WithHedging sends a stale read to a second replica if the first has not answered within after, and uses the first
+// answer. This hides short stalls of one replica. It applies to [Client.Get] and [Client.TTL] with [Stale] or
+// [StaleWithin].
 //
-// after is the time to wait. 0 has the client find it: the time in which 19 of 20 of its latest stale reads were answered, so that about one in
-// twenty is sent twice.
+// If after is 0, the client uses the 95th percentile of recent stale reads' latency, so about one in twenty is hedged.
 //
-// Hedges never make an overload worse: each takes a token of the retry budget ([WithRetryBudget]), of which they leave half to the retries, and after
-// any refusal for overload there are none for a second. A replica that has fallen silent is not asked first, as long as others answer.
-//
-// [WithMetrics] counts the hedges, by whether their answer was the one that was taken.
+// Hedges do not add to an overload: they use at most half of the retry budget ([WithRetryBudget]), and stop for a
+// second after any overload error. A replica that has stopped answering is not asked first while others answer.
 func WithHedging(after time.Duration) Option {
 	return func(c *config) { c.hedge, c.hedgeAfter = true, after }
 }
@@ -82,7 +79,8 @@ func (h *hedging) note(f *failure) {
 
 func (h *hedging) rest() { h.restUntil.Store(monotonic(time.Now().Add(hedgeRest))) }
 
-// call makes an attempt over its node's stream, and, if that takes too long, over another's as well. The request's node becomes the one that answered.
+// call makes an attempt over its node's stream and, if that takes too long, over another's as well. The request's node
+// becomes the one that answered.
 func (h *hedging) call(ctx context.Context, k *keyCall) outcome {
 	r := &k.req
 	call := k.encode(&k.call, r, k.roundBegan)
@@ -124,7 +122,8 @@ func (h *hedging) call(ctx context.Context, k *keyCall) outcome {
 }
 
 // race waits for the better of two outcomes.
-func (h *hedging) race(ctx context.Context, r *request, other *node, pipes [2]*pipe, calls [2]*pipelineCall) (o outcome) {
+func (h *hedging) race(ctx context.Context, r *request, other *node,
+	pipes [2]*pipe, calls [2]*pipelineCall) (o outcome) {
 	won := 0
 	select {
 	case <-calls[0].done:

@@ -129,7 +129,8 @@ func (k *keyCall) runWrite(ctx context.Context, c *Client, op *Op) (*ostrakapb.O
 }
 
 // runRead runs a read of one key.
-func (k *keyCall) runRead(ctx context.Context, c *Client, op *Op, o *readOptions, d *demand) (*ostrakapb.OpResult, error) {
+func (k *keyCall) runRead(ctx context.Context, c *Client, op *Op, o *readOptions,
+	d *demand) (*ostrakapb.OpResult, error) {
 	k.stale, k.strict, k.demand = o.stale(), o.strict, d
 	return k.run(ctx, c, op)
 }

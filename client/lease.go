@@ -23,11 +23,11 @@ import (
 // Each writes the key anew on condition that it still has the version that the last one gave it: so a key of the same name that somebody
 // has granted since is never taken for this one.
 
-// LeaseTTLMin is the shortest life that a lease may be given.
+// LeaseTTLMin is the shortest TTL of a lease.
 const LeaseTTLMin = 100 * time.Millisecond
 
-// Lease is a key that this client keeps alive, and with it all keys that were written with [WithLease]. Make it with [Client.Grant].
-// Its methods may be called from many goroutines.
+// Lease is a key that the client keeps alive, together with all keys attached to it by [WithLease]. [Client.Grant]
+// creates one. It is safe for concurrent use.
 type Lease struct {
 	c   *Client
 	key []byte
@@ -52,21 +52,22 @@ type Lease struct {
 	deleted bool
 }
 
-// Grant writes a key that does not exist with a life of ttl, at least [LeaseTTLMin], and keeps it alive until [Lease.Revoke] or [Client.Close].
-// Keys that are written with [WithLease] live as long as it does. If this process dies, all of them expire within ttl; after Close, too.
+// Grant creates key with a TTL of at least [LeaseTTLMin], and renews it until [Lease.Revoke] or [Client.Close]. After
+// Close, or if the process dies, the key and all keys attached to it expire within ttl.
 //
-// The key is an ordinary one, of at most 1 KiB, with a value of the client's: another client sees it, and may delete it, which ends the lease. So
-// may a cluster that evicts, as long as nothing is attached to it. Done tells of that with the next renewal only: to be alone at something, take a [Lock].
+// The key is an ordinary key of at most 1 KiB. Another client can delete it, and eviction can while nothing is attached
+// to it. Either ends the lease, which [Lease.Done] reports only at the next renewal. For mutual exclusion use a [Lock].
 //
-// Errors: a *ConditionError (ErrConditionNotMet) where the key exists, ErrUnavailable, ErrOutcomeUnknown, after which the key may be there until
-// it expires, as after ErrLeaseLost, where the answer took about as long as ttl; ErrLimit, ErrInvalid, ErrUnsupported.
+// Errors: [*ConditionError] if the key exists; [ErrUnavailable], [ErrLimit], [ErrInvalid], [ErrUnsupported];
+// [ErrOutcomeUnknown], and [ErrLeaseLost] if the call took about as long as ttl. After the last two the key may exist
+// until it expires.
 func (c *Client) Grant(ctx context.Context, key []byte, ttl time.Duration) (*Lease, error) {
 	return c.grant(ctx, key, ttl, nil)
 }
 
 func (c *Client) grant(ctx context.Context, key []byte, ttl time.Duration, check func(context.Context) error) (*Lease, error) {
 	if ttl < LeaseTTLMin {
-		return nil, &InvalidError{Field: "ttl", Message: fmt.Sprintf("a lease lives for %s at least", LeaseTTLMin)}
+		return nil, &InvalidError{Field: "ttl", Message: fmt.Sprintf("must be at least %s for a lease", LeaseTTLMin)}
 	}
 	if err := c.needLevel(ctx, leasesLevel, "leases"); err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func (c *Client) grant(ctx context.Context, key []byte, ttl time.Duration, check
 			renewed = again
 		}
 		if errors.Is(err, ErrLeaseLost) || !time.Now().Before(l.sureUntil(renewed)) {
-			return nil, fmt.Errorf("lease: %w: before it was known to be granted", ErrLeaseLost)
+			return nil, fmt.Errorf("lease: %w: it may have expired before the grant was confirmed", ErrLeaseLost)
 		}
 	}
 	l.deadline.Store(new(l.sureUntil(renewed)))
@@ -104,15 +105,17 @@ func randomName() []byte {
 // Key returns the lease's key, for [WithLease]. It must not be modified.
 func (l *Lease) Key() []byte { return l.key }
 
-// Done is closed when the lease is lost, revoked, or the client closed. It is closed before the key can have expired, by a tenth of its life, as
-// long as this process gets to run and the clocks of both ends go equally fast. Neither is certain: [Lock] says what that means.
+// Done is closed when the lease is lost or revoked, or the client is closed. That happens at least a tenth of the TTL
+// before the key can expire, provided that this process is not paused and its clock runs at the nodes' rate. See [Lock]
+// for what follows from that.
 func (l *Lease) Done() <-chan struct{} { return l.ctx.Done() }
 
 // Deadline returns when the lease counts as lost unless it is renewed first: a tenth of the TTL before its key can
 // expire. Each renewal moves it. Unlike Done, it can be handed to a watchdog that keeps running if this process stops.
 func (l *Lease) Deadline() time.Time { return *l.deadline.Load() }
 
-// Err returns nil while the lease is held, and then why it isn't any more: ErrLeaseLost, or ErrClosed after Revoke or Close.
+// Err returns nil while the lease is held. Afterwards it returns [ErrLeaseLost], wrapping the cause, or [ErrClosed]
+// after Revoke or Close.
 func (l *Lease) Err() error {
 	if l.ctx.Err() == nil {
 		return nil
@@ -185,20 +188,20 @@ func (l *Lease) find(ctx context.Context) error {
 	v, err := l.c.Get(ctx, l.key)
 	switch {
 	case errors.Is(err, ErrNotFound):
-		return fmt.Errorf("%w: its key is gone", ErrLeaseLost)
+		return fmt.Errorf("%w: its key has expired or was deleted", ErrLeaseLost)
 	case err != nil:
 		return err
 	case !bytes.Equal(v.Value, l.value):
-		return fmt.Errorf("%w: its key was written by somebody else", ErrLeaseLost)
+		return fmt.Errorf("%w: its key was overwritten", ErrLeaseLost)
 	}
 	l.version = v.Version
 	return nil
 }
 
-// Revoke deletes the lease's key with all that is attached to it, if it is still this lease's. After an error, what is left of it expires within
-// its TTL. Revoke may be called again.
+// Revoke deletes the lease's key and all keys attached to it, unless someone else has since written the key. After an
+// error, they expire within the TTL. Revoke may be called again.
 //
-// Errors: ErrLeaseLost where it was lost before, ErrUnavailable, ErrOutcomeUnknown, ErrClosed.
+// Errors: [ErrLeaseLost] if the lease was already lost, [ErrUnavailable], [ErrOutcomeUnknown], [ErrClosed].
 func (l *Lease) Revoke(ctx context.Context) error {
 	l.revoking.Lock()
 	defer l.revoking.Unlock()

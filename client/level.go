@@ -8,7 +8,7 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// ReadOption says what a read must see. It is for Get, TTL, MultiGet and Scan.
+// ReadOption sets the consistency of Get, TTL, MultiGet or Scan.
 type ReadOption interface {
 	ScanOption
 	read(*readOptions)
@@ -44,39 +44,42 @@ type readOption func(*readOptions)
 func (f readOption) read(o *readOptions) { f(o) }
 func (f readOption) scan(o *scanOptions) { f(&o.read) }
 
-// ByLease reads what a linearizable read would, as long as the clocks of nodes run at nearly the same rate: a leader that holds a lease by
-// its followers' promises answers without asking them. Nodes make and use such promises only if they are told to (--lease-reads); else
-// this is a linearizable read. So is a scan with it, always: the lease would have to hold for a whole page.
+// ByLease lets a leader that holds a leader lease answer without contacting its followers. The read is linearizable as
+// long as the nodes' clocks run at nearly the same rate. It needs nodes started with --lease-reads; otherwise, and for
+// scans, the read is an ordinary linearizable one.
 func ByLease() ReadOption {
 	return readOption(func(o *readOptions) { o.level = ostrakapb.ReadLevel_READ_LEVEL_LEASE })
 }
 
-// Stale reads some past state from any replica: cheaper, spread over all nodes, served without a leader, and
-// possibly older than a write that was acknowledged. Without it, reads are linearizable.
+// Stale reads from any replica. That is cheaper, spreads the load and works without a leader, but the read may miss
+// acknowledged writes.
 func Stale() ReadOption {
 	return readOption(func(o *readOptions) { o.level = ostrakapb.ReadLevel_READ_LEVEL_STALE })
 }
 
-// StaleWithin is Stale with a bound: the read sees every write that was acknowledged longer than maxAge before it began, whoever
-// made it. A replica shows that by what its leader told it, never by guess; one that can't refuses, and the client asks the leader.
+// StaleWithin is [Stale] with a bound of at least 1 µs: the read sees every write acknowledged more than maxAge before
+// it began. If the replica cannot prove that from what its leader told it, the client asks the leader.
 func StaleWithin(maxAge time.Duration) ReadOption {
 	return readOption(func(o *readOptions) {
 		o.level, o.within, o.maxAge = ostrakapb.ReadLevel_READ_LEVEL_STALE, true, maxAge
 	})
 }
 
-// AtLeast has a read see all that the answers showed which the token is of, and so a client's own writes: with Stale or StaleWithin,
-// a replica that is behind waits a moment, and then the client asks the leader. Linearizable reads see all that anyway.
+// AtLeast makes a read see at least the state that a token names, such as one's own writes. With [Stale] or
+// [StaleWithin], a replica that is behind waits briefly, and then the client asks the leader. A token that is ahead of
+// the leader is refused with [ErrTooOld], and one from another cluster with [ErrWrongCluster].
 func AtLeast(seen ReadToken) ReadOption { return readOption(func(o *readOptions) { o.seen = seen }) }
 
-// OrFail keeps a stale read from the leader's door: if no replica can show that it is as new as demanded, the read fails with ErrTooOld.
+// OrFail makes a stale read fail with [ErrTooOld] if no replica is fresh enough, instead of falling back to a
+// linearizable read at the leader.
 func OrFail() ReadOption { return readOption(func(o *readOptions) { o.strict = true }) }
 
-// State says which state of its shard an answer shows.
+// State identifies the state of a shard that a result reflects.
 type State struct {
-	// Index is how far the shard's log had come, of a stale read or one that found nothing; 0: not told.
+	// Index is the shard's log index, for a stale read or one that found nothing; 0 if not reported.
 	Index uint64
-	// Age is of a stale read: it saw every write that was acknowledged longer than this before it began. 0: not known, or not stale.
+	// Age bounds a stale read: it saw every write acknowledged more than Age before it began. It is 0 if unknown or if
+	// the read was not stale.
 	Age time.Duration
 
 	cluster *string // nil: the answer does not say how far the shard had come
@@ -84,8 +87,8 @@ type State struct {
 	version uint64
 }
 
-// Token is what later reads name with AtLeast to see what this answer showed, or what this write wrote. It is empty where the answer came
-// from a node that does not tell yet, and after a write that found nothing to change.
+// Token returns a token with which [AtLeast] makes a later read see this state. It is empty if the node reported no
+// state, or after a write that changed nothing.
 func (s State) Token() ReadToken {
 	if s.cluster == nil {
 		return ""
@@ -97,10 +100,11 @@ func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) St
 	if version == 0 && index == 0 {
 		return State{}
 	}
-	return State{Index: index, Age: time.Duration(ageMicros) * time.Microsecond, cluster: c.cluster.id.Load(), shard: id, version: version}
+	return State{Index: index, Age: time.Duration(ageMicros) * time.Microsecond,
+		cluster: c.cluster.id.Load(), shard: id, version: version}
 }
 
-// TokenOf is the token of a write that told the key's new version, and nothing else: an Increment, say.
+// TokenOf returns the token for a write that reports only the key's new version, such as [Client.Increment].
 func (c *Client) TokenOf(key []byte, version uint64) ReadToken {
 	return c.stateOf(c.ShardOf(key), version, 0, 0).Token()
 }
@@ -119,7 +123,7 @@ func (c *Client) demandOf(o *readOptions) (*demand, error) {
 	d := new(demand)
 	if o.within {
 		if o.maxAge < time.Microsecond {
-			return nil, &InvalidError{Field: "max age", Message: "must be at least a microsecond; a read without any staleness is one without this option"}
+			return nil, &InvalidError{Field: "max age", Message: "must be at least 1µs"}
 		}
 		d.maxAgeMicros = o.maxAge.Microseconds()
 	}

@@ -10,36 +10,32 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// NearCacheAge is how old a state the near cache may answer to a stale read that sets no bound.
+// NearCacheAge is the maximum staleness of a value that the near cache returns.
 const NearCacheAge = 2 * time.Second
 
 // nearRest is how long a cluster that keeps no history, or has too many watches, is spared the question.
 const nearRest = 10 * time.Second
 
-// WithNearCache keeps values that were read in this process, so that stale reads of them cost no round trip: about a microsecond
-// instead of a hundred or more. It is for keys that are read much more often than written, such as settings, and holds those of one range: give
-// the option again for another.
+// WithNearCache caches the values of a key range in this process, so that stale reads of them need no round trip. It
+// suits keys that are read much more often than written, such as settings. Repeat the option for more ranges.
 //
-// It answers [Client.Get] and [Client.MultiGet] with [Stale] or [StaleWithin], and no other read: linearizable ones and those [ByLease] always
-// ask the cluster. An answer from here keeps every promise that one of a replica does:
+// The cache serves only [Client.Get] and [Client.MultiGet] with [Stale] or [StaleWithin]. A hit has these guarantees:
 //
-//   - It is no older than [StaleWithin] allows, or than [NearCacheAge]; [State.Age] says how old. That is shown, never guessed: a watch takes out
-//     what was changed, and the shard's leader has said since when there was nothing more. Where that can't be shown, because the watch was
-//     cut off, or the shard has no leader, a replica is asked as without the option.
-//   - It sees all that [AtLeast] names, and is no older than what this client has itself written to the key and had acknowledged. That is true
-//     of answers from here only: a replica that is asked instead may be behind, unless the read says AtLeast.
+//   - It is no staler than [StaleWithin] or [NearCacheAge] allow; [State.Age] gives the bound. A watch invalidates
+//     changed keys, and the shard's leader confirms that the watch is current. Without that proof the read goes to a
+//     replica.
+//   - It satisfies [AtLeast], and includes this client's acknowledged writes to the key. A miss goes to a replica,
+//     which may be behind unless the read uses AtLeast.
 //
-// Keys that were not found are not kept. One with a TTL or a lease is kept for as long as the read's bound allows since it was fetched. Values are
-// copied: they are the caller's.
+// Missing keys are not cached. A key with a TTL or lease is served only as long after it was fetched as the read's
+// staleness bound allows. Returned values are copies.
 //
-// size bounds the bytes of keys and values, with about what it takes to hold them; each shard has its part of it, and what was not read for the
-// longest time makes room. There are 8 KiB more for each shard. The client hears of every write to the range, with the key but without the value: each
-// costs the cluster and this process some microseconds, so choose a range that is written to seldom, not [All] of a busy cluster.
+// size is the limit in bytes for keys, values and overhead. It is divided among the shards, each with LRU eviction and
+// 8 KiB of fixed overhead. The client is notified of every write in the range, without the value, so choose a range
+// with few writes rather than [All] of a busy cluster.
 //
-// Keys that are read here alone count as used nevertheless, where the cluster evicts what is not ([EvictLRU]): the client tells each shard's leader once in a
-// second which they were, 1,024 at most. Of more than that, some may be evicted like keys that nobody reads.
-//
-// [WithMetrics] counts the reads that were answered from here, and those that were not.
+// With [EvictLRU], the client reports up to 1,024 keys per shard and second that were read from the cache, so that the
+// cluster counts them as used.
 func WithNearCache(size int, keys KeyRange) Option {
 	keys = keys.clone()
 	return func(c *config) { c.near = append(c.near, nearConfig{int64(size), keys}) }
@@ -150,7 +146,7 @@ func (n *nearCache) run() {
 		if time.Since(began) > time.Minute {
 			attempts = 1
 		}
-		n.c.cfg.logger.Debug("the near cache begins anew", "error", err)
+		n.c.cfg.logger.Debug("near cache reset", "error", err)
 		pause := backOff(attempts)
 		if errors.Is(err, ErrUnsupported) || errors.Is(err, ErrLimit) {
 			pause = nearRest

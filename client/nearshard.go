@@ -234,7 +234,7 @@ func (s *nearShard) prove(ctx context.Context, c *Client) {
 		sent := time.Now()
 		at, err := s.ask(ctx, c, s.takeUsed(sent))
 		if err != nil {
-			c.cfg.logger.Debug("the near cache's age is not known", "shard", s.part.shard, "error", err)
+			c.cfg.logger.Debug("cannot confirm that the near cache is current", "shard", s.part.shard, "error", err)
 		} else if settled := s.open(nearQuestion{sent: sent, at: at, settled: make(chan struct{})}); settled != nil {
 			s.part.hasten(at)
 			select {

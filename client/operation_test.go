@@ -45,7 +45,8 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			if _, ok := reflect.TypeFor[*Client]().MethodByName(method); !ok {
 				t.Errorf("Client has no method %s", method)
 			}
-			declared := slices.DeleteFunc(slices.Clone(operations), func(op *operation) bool { return !op.answeredBy(result) })
+			declared := slices.DeleteFunc(slices.Clone(operations),
+				func(op *operation) bool { return !op.answeredBy(result) })
 			if len(declared) != 1 {
 				t.Fatalf("%d declarations take its result", len(declared))
 			}
@@ -56,7 +57,8 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			if op.inBatch == nil && op != ttlOp && op != atomicOp { // nodes take these two in no batch
 				t.Error("it cannot be part of a batch")
 			}
-			response := result.ProtoReflect().Get(result.ProtoReflect().Descriptor().Fields().ByName(field.Name())).Message()
+			results := result.ProtoReflect()
+			response := results.Get(results.Descriptor().Fields().ByName(field.Name())).Message()
 			switch isRead := request.Descriptor().Fields().ByName("level") != nil; {
 			case isRead == op.write:
 				t.Errorf("write is %v", op.write)

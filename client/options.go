@@ -14,11 +14,11 @@ import (
 
 // Defaults of the options.
 const (
-	// DefaultTimeout bounds a call whose context has no deadline.
+	// DefaultTimeout is the default of [WithTimeout].
 	DefaultTimeout = 5 * time.Second
-	// DefaultAttemptTimeout bounds one sending.
+	// DefaultAttemptTimeout is the default of [WithAttemptTimeout].
 	DefaultAttemptTimeout = time.Second
-	// DefaultRetriesPerSecond and DefaultRetryBurst are the retry budget of a client.
+	// DefaultRetriesPerSecond and DefaultRetryBurst are the defaults of [WithRetryBudget].
 	DefaultRetriesPerSecond = 1000
 	DefaultRetryBurst       = 1000
 )
@@ -46,31 +46,32 @@ type config struct {
 	clientID [16]byte
 }
 
-// WithTimeout bounds every call whose context has no deadline of its own; a scan is bounded page by page.
-// Default: DefaultTimeout.
+// WithTimeout sets the timeout of calls whose context has no deadline, retries included. For a scan it applies to each
+// page. It must be positive. Default: [DefaultTimeout].
 func WithTimeout(d time.Duration) Option { return func(c *config) { c.timeout = d } }
 
-// WithAttemptTimeout bounds one sending: a call that could not be sent by then goes to another replica, and so does one whose node has
-// said nothing at all for as long, to anybody. Else it waits for its answer: to ask again would only give a busy node more to do. Default:
-// DefaultAttemptTimeout.
+// WithAttemptTimeout sets when the client tries another replica: if a request could not be sent within d, or its node
+// has answered nothing at all for d. A request to a node that is slow but answering is not resent, since that would
+// only add load. It must be positive. Default: [DefaultAttemptTimeout].
 func WithAttemptTimeout(d time.Duration) Option { return func(c *config) { c.attemptTimeout = d } }
 
 // WithWaitForReady makes [New] wait for a cluster that is starting: it retries until its deadline while no endpoint
-// answers or the nodes are not bootstrapped. [Admin.Status] and [Admin.Usage] likewise wait for a node to answer. Without
-// the option these three try each endpoint once. Reads, writes and the other methods of Admin always retry.
+// answers or the nodes are not bootstrapped. [Admin.Status] and [Admin.Usage] likewise wait for a node to answer.
+// Without the option these three try each endpoint once. Reads, writes and Admin's other methods always retry.
 func WithWaitForReady() Option { return func(c *config) { c.waitForReady = true } }
 
-// WithDialer replaces the way in which connections are made, for proxies and tests.
+// WithDialer replaces the TCP dialer, for tunnels and tests. With it, proxy variables are ignored, and endpoints need
+// not be "host:port".
 func WithDialer(dial func(ctx context.Context, address string) (net.Conn, error)) Option {
 	return func(c *config) { c.dialer = dial }
 }
 
-// WithLogger receives what the client does about failures, at level debug. Default: nothing is logged.
+// WithLogger logs failed attempts and map changes at debug level. By default nothing is logged.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l } }
 
-// WithRetryBudget bounds the retries of all calls of the client together: perSecond on average, burst at
-// once. A retry over the budget waits for its turn within its call's deadline, so that a cluster in trouble
-// meets a steady trickle instead of a storm, and calls do not fail for the budget's sake alone.
+// WithRetryBudget limits the retries of all calls together to perSecond on average and burst at once, so that a cluster
+// in trouble meets no retry storm. A retry over the budget waits for its turn, within its call's deadline. Both numbers
+// must be positive.
 func WithRetryBudget(perSecond float64, burst int) Option {
 	return func(c *config) { c.retryRate, c.retryBurst = perSecond, burst }
 }

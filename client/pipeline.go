@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -176,10 +175,10 @@ func (c *pipelineCall) takeOutcome() outcome {
 
 var (
 	errPipelineAbsent   = errors.New("the node has no pipeline")
-	errPipelineDraining = status.Error(codes.Unavailable, "the node is about to stop")
-	errPipelineFull     = status.Error(codes.Unavailable, fmt.Sprintf("%d calls or %d bytes wait to be sent to the node", pipelineQueueMax, pipelineQueueBytesMax))
+	errPipelineDraining = status.Error(codes.Unavailable, "the node is shutting down")
+	errPipelineFull     = status.Error(codes.Unavailable, "the send queue for the node is full")
 	errPatience         = status.Error(codes.DeadlineExceeded, "the node did not answer in time")
-	errDeadline         = status.Error(codes.DeadlineExceeded, "the call's time is up")
+	errDeadline         = status.Error(codes.DeadlineExceeded, "deadline exceeded")
 )
 
 // absent reports whether the node is taken not to know the stream.

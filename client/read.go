@@ -121,5 +121,6 @@ func (c *Client) TTL(ctx context.Context, key []byte, opts ...ReadOption) (KeyIn
 	if !resp.GetFound() {
 		return KeyInfo{State: state}, ErrNotFound
 	}
-	return KeyInfo{TTL: fromMillis(resp.GetTtlMs()), Version: resp.GetVersion(), Size: resp.GetValueSize(), State: state}, nil
+	return KeyInfo{TTL: fromMillis(resp.GetTtlMs()), Version: resp.GetVersion(), Size: resp.GetValueSize(),
+		State: state}, nil
 }

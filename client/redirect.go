@@ -82,7 +82,8 @@ func (c *Client) noteFailure(rt *routes, sr *shardRoute, n *node, f *failure) {
 
 // redirect applies the remedy of a failure that will be retried, so that the next attempt goes to a better node. It
 // returns how long to pause before that.
-func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node, f *failure) time.Duration {
+func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node,
+	f *failure) time.Duration {
 	c.noteFailure(rt, sr, n, f)
 	pause := backOff(h.attempts)
 	switch f.remedy {

@@ -146,7 +146,7 @@ func (c *Client) refreshSoon() <-chan struct{} {
 	r.wg.Go(func() {
 		err := c.fetchAny(c.ctx)
 		if err != nil {
-			c.cfg.logger.Debug("no newer map", "error", err)
+			c.cfg.logger.Debug("map fetch failed", "error", err)
 		}
 		r.mu.Lock()
 		r.running = nil

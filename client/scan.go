@@ -25,21 +25,21 @@ const (
 	pagesAtOnce = 8
 )
 
-// Item is a key with its state, as a scan yields it.
+// Item is a key returned by [Client.Scan].
 type Item struct {
 	Key []byte
 	// Value is nil with KeysOnly.
 	Value   []byte
 	Version uint64
-	// TTL is the life left when the page was read; 0: the key does not expire.
+	// TTL is the time to live that was left when the page was read; 0 means no expiry.
 	TTL time.Duration
-	// Lease is the key that it is attached to, and lives as long as; nil: none.
+	// Lease is the key of the lease that the item is attached to; nil if none.
 	Lease []byte
-	// State is that of the key's shard in which it was read.
+	// State identifies the state of the shard that was read.
 	State
 }
 
-// KeyRange is the keys in [Start, End), in the order of their bytes; an empty End has no bound.
+// KeyRange is the keys in [Start, End), in byte order. An empty End means no upper bound.
 type KeyRange struct{ Start, End []byte }
 
 // All is the range of all keys.
@@ -58,7 +58,7 @@ func Prefix(p []byte) KeyRange {
 	return KeyRange{Start: p, End: end}
 }
 
-// ScanOption changes what Scan does. Every ReadOption is one.
+// ScanOption configures [Client.Scan]. Every [ReadOption] is one.
 type ScanOption interface {
 	scan(*scanOptions)
 }
@@ -77,27 +77,28 @@ type scanOption func(*scanOptions)
 
 func (o scanOption) scan(s *scanOptions) { o(s) }
 
-// Limit ends a scan after n items; 0 means no limit.
+// Limit ends a scan after n items. 0 means no limit; a negative n is invalid.
 func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = n }) }
 
-// PageSize sets how many items of a shard are fetched and held at once; default 256. A scan holds at most one
-// page for each shard.
+// PageSize sets the most items that are fetched from a shard at once. A scan holds one page per shard in memory. It
+// must be positive. Default: 256.
 func PageSize(n int) ScanOption { return scanOption(func(o *scanOptions) { o.pageSize = n }) }
 
-// KeysOnly leaves the values out.
+// KeysOnly omits the values.
 func KeysOnly() ScanOption { return scanOption(func(o *scanOptions) { o.keysOnly = true }) }
 
-// After begins behind a key: the way to resume a scan is the last key that it yielded.
+// After starts the scan after a key. To resume a scan, pass the last key it returned.
 func After(key []byte) ScanOption {
 	return scanOption(func(o *scanOptions) { o.after = append([]byte{}, key...) })
 }
 
-// Scan yields the items of a range in the order of their keys, merged over all shards. Each page is read from
-// its shard's leader (or any replica, with Stale) at its own moment: the scan as a whole is no snapshot, unless it is [Consistent]. A key
-// that exists throughout is yielded exactly once, also when slots move meanwhile.
+// Scan iterates over the keys of a range in byte order, merged across shards. Each page is read at its own point in
+// time, so the scan is not a snapshot unless it is [Consistent]. A key that exists throughout is returned exactly once,
+// even if the shard map changes.
 //
-// An error ends the iteration: it is yielded with an empty item. Errors: ErrUnavailable, ErrInvalid, with options that demand more ErrTooOld,
-// ErrWrongCluster, and with Consistent ErrScanLost, ErrLimit, ErrUnsupported. The client's timeout bounds each page, ctx the whole.
+// The client's timeout limits each page, and ctx the whole scan. An error is yielded with a zero Item and ends the
+// iteration. Errors: [ErrUnavailable], [ErrInvalid]; [ErrTooOld] with [OrFail] or [AtLeast]; [ErrScanLost], [ErrLimit]
+// and [ErrUnsupported] with Consistent.
 func (c *Client) Scan(ctx context.Context, keys KeyRange, opts ...ScanOption) iter.Seq2[Item, error] {
 	keys = keys.clone()
 	o := scanOptions{pageSize: pageSizeDefault}

@@ -11,12 +11,14 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// Consistent has a scan show every shard as it was at one moment, whatever is written while it runs: what was changed together by an atomic batch is seen
-// together. Shards have moments of their own, chosen as the scan begins: with the default level, each sees every write that was acknowledged before.
+// Consistent reads each shard from a snapshot taken when the scan begins, so an atomic batch is seen whole or not at
+// all. Each shard has its own snapshot. At the default read level, it includes every write acknowledged before the
+// scan.
 //
-// A node keeps what is overwritten meanwhile, up to a quarter of what the shard holds, 16 MiB at least, and for an hour. If that is not enough, or brings
-// the node to its memory limit, or the node stops, the rest of the moment is gone, and the scan ends with ErrScanLost; that another node leads the shard meanwhile does no harm. Whoever can do
-// with two moments goes on with a new scan [After] the last key. So read what it yields as fast as it comes: at most 16 such scans read a shard at once.
+// A node keeps overwritten values for the snapshot for up to an hour, and up to a quarter of the shard's size or 16
+// MiB, whichever is more. Beyond that, or if the node reaches its memory limit or stops, the scan ends with
+// [ErrScanLost]; a leader change does no harm. If two snapshots are acceptable, continue with a new scan [After] the
+// last key. Consume the items promptly: a shard serves at most 16 such scans at once.
 func Consistent() ScanOption { return scanOption(func(o *scanOptions) { o.consistent = true }) }
 
 // scanView is the stream over which one shard's part of a consistent scan comes. The node keeps the shard's moment until the stream ends.

@@ -10,15 +10,15 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// A write is known to the cluster by its name: the client's id, the session, and its number there. All sendings of one write
-// carry the same one, so that the shard recognises a write that it has done already.
+// The cluster knows a write by its request ID: the client's ID, a session, and a number in that session. All attempts
+// of a write carry the same ID, so that the shard recognizes one that it has already applied.
 //
 // A session is this client's with one shard, born at a time of that shard's that a node told: with the map, or with the
 // refusal of a write of a session that the shard doesn't know. Shards forget sessions, and results; then they say so, and it
-// is the client that knows whether an earlier sending may have been done. If so, the outcome is unknown; if not, the write gets
-// another name.
+// is the client that knows whether an earlier attempt may have been applied. If so, the outcome is unknown; if not,
+// the write gets a new ID.
 
-// sessions are a client's, for all shards that it ever knew: a name must not be given twice, whatever becomes of the shard.
+// sessions are a client's, for all shards that it ever knew: an ID must never be reused, even if its shard is gone.
 type sessions struct {
 	mu      sync.Mutex
 	byShard map[shard.ID]*shardSession
@@ -128,21 +128,21 @@ func (s *session) lowestUnanswered() uint64 {
 	return s.lowest
 }
 
-// writeID is the name of a write that is under way. Its zero value has none yet.
+// writeID is the request ID of a write in flight. The zero value has none yet.
 type writeID struct {
 	with    *shardSession
 	session *session // nil: none
 	number  uint64
-	// asks: the sending only asks when a session may be born.
+	// asks: the attempt only asks for a time at which to open a session.
 	asks bool
-	// maybeDone: a sending may have been done, or may yet be.
+	// maybeDone: an attempt may have been applied, or may still be.
 	maybeDone bool
 }
 
-// errMoved: a write may have been done by one shard, and its key is another's by now, which would not recognise it.
-var errMoved = errors.New("the key has moved to another shard meanwhile")
+// errMoved: a shard may have applied a write, and its key is now in another, which would not recognize a retry.
+var errMoved = errors.New("the key moved to another shard before the write could be retried")
 
-// take gives the write a name for its next sending, to this shard, unless it has one. opening: the cluster has sessions.
+// take assigns an ID in this shard's session, unless the write has one. opening: the cluster has sessions.
 func (w *writeID) take(with *shardSession, opening bool) error {
 	if w.session != nil && w.with != with {
 		if w.maybeDone {
@@ -158,7 +158,7 @@ func (w *writeID) take(with *shardSession, opening bool) error {
 	return nil
 }
 
-// drop ends the name: nobody waits for it any more.
+// drop releases the ID: the write will not be retried with it.
 func (w *writeID) drop() {
 	if w.session != nil {
 		w.session.end(w.number)
@@ -166,20 +166,20 @@ func (w *writeID) drop() {
 	}
 }
 
-// fill puts the name into a header, which has the attempt's number.
+// fill puts the ID into a header that already has the attempt's number.
 func (w *writeID) fill(h *ostrakapb.Header) {
 	h.Request, h.LowestUnanswered = w.number, w.session.lowestUnanswered()
 	h.SessionBorn, h.OpenSession = w.session.born, w.asks
 	h.Undone = h.Attempt > 1 && !w.maybeDone
 }
 
-// repeatable: the write may be sent again though the outcome of a sending is not known.
+// repeatable reports whether the write may be retried after an attempt of unknown outcome.
 func (w *writeID) repeatable() bool { return w.asks || w.session.born != 0 }
 
 // held reports whether r must wait for its answer: it cannot be retried unless nothing of it was sent.
 func (k *call) held(r *request) bool { return k.write && !r.id.repeatable() }
 
-// judge decides what a failed sending means for the write.
+// judge adjusts the error and remedy of a failed attempt to what earlier attempts may have done.
 func (w *writeID) judge(f *failure) {
 	switch {
 	case f.remedy == newWriteID:
@@ -198,6 +198,6 @@ func (w *writeID) judge(f *failure) {
 		}
 	case f.remedy == giveUp && w.maybeDone && !errors.Is(f.err, ErrNotInteger) && !errors.Is(f.err, ErrOverflow) && !errors.Is(f.err, ErrLeaseLost):
 		// The node has not looked whether it was done; those three say that it has.
-		f.err = fmt.Errorf("%w: sent again it was refused: %v", ErrOutcomeUnknown, f.err)
+		f.err = fmt.Errorf("%w: the retry was rejected: %v", ErrOutcomeUnknown, f.err)
 	}
 }

@@ -117,7 +117,8 @@ func (t *telemetry) observe(ctx context.Context, name string, call func(context.
 	known := len(attributes)
 	var span trace.Span
 	if t.tracer != nil {
-		ctx, span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attributes...))
+		ctx, span = t.tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindClient),
+			trace.WithAttributes(attributes...))
 	}
 	began := time.Now()
 	r := call(ctx)

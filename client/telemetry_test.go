@@ -56,7 +56,8 @@ func TestTelemetry(t *testing.T) {
 			t.Errorf("span %d: %s, %v, want %v", i, span.Name, span.Status, want[i])
 		}
 		checkConventions(t, attributes)
-		if size, ok := attributes.Value("db.operation.batch.size"); ok != (span.Name == "multi-get") || ok && size.AsInt64() != 2 {
+		size, ok := attributes.Value("db.operation.batch.size")
+		if ok != (span.Name == "multi-get") || ok && size.AsInt64() != 2 {
 			t.Errorf("span %s has the batch size %v", span.Name, size.AsInterface())
 		}
 	}

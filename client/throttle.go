@@ -149,7 +149,9 @@ type heldError struct {
 	err       error
 }
 
-func (e *heldError) Error() string { return e.operation + ": held back: " + e.err.Error() }
+func (e *heldError) Error() string {
+	return e.operation + ": throttled by the client: " + e.err.Error()
+}
 func (e *heldError) Unwrap() error { return e.err }
 
 // throttles are a shard's. It refuses reads and writes apart, and of each what has waited for too large a part of its caller's time. So calls
@@ -174,7 +176,8 @@ func (t *throttles) of(k *kind, given time.Duration) *throttle {
 	return &all[class]
 }
 
-// OverloadedError says when an overloaded shard may take the call. errors.Is(err, ErrOverloaded), and ErrUnavailable.
+// OverloadedError says when to retry a call that an overloaded shard, or the client's throttle, rejected. It matches
+// [ErrOverloaded] and [ErrUnavailable].
 type OverloadedError struct {
 	RetryAfter time.Duration
 	Message    string

@@ -52,21 +52,21 @@ func invalidToken(format string, args ...any) error {
 // decodeToken returns what a token says. Errors: ErrInvalid.
 func decodeToken(format byte, token string) (mark uint64, numbers map[shard.ID][2]uint64, err error) {
 	if len(token) > tokenBytesMax {
-		return 0, nil, invalidToken("%d bytes long", len(token))
+		return 0, nil, invalidToken("too long: %d bytes", len(token))
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(token)
 	const head, tail = 1 + 8, 4
 	switch {
 	case err != nil:
-		return 0, nil, invalidToken("%v", err)
+		return 0, nil, invalidToken("not a token: %v", err)
 	case len(b) > 0 && b[0] != format:
-		return 0, nil, invalidToken("format %d, wanted is one of format %d", b[0], format)
+		return 0, nil, invalidToken("wrong kind: format %d, expected %d (1: watch, 2: read)", b[0], format)
 	case len(b) < head+tail:
 		return 0, nil, invalidToken("truncated")
 	}
 	sum := len(b) - tail
 	if binary.LittleEndian.Uint32(b[sum:]) != crc32.Checksum(b[:sum], tokenTable) {
-		return 0, nil, invalidToken("garbled")
+		return 0, nil, invalidToken("checksum mismatch; check that it was copied whole")
 	}
 	numbers = make(map[shard.ID][2]uint64)
 	previous := -1
@@ -75,12 +75,12 @@ func decodeToken(format byte, token string) (mark uint64, numbers map[shard.ID][
 		for i := range fields {
 			value, n := binary.Uvarint(rest)
 			if n <= 0 {
-				return 0, nil, invalidToken("cut off within a shard")
+				return 0, nil, invalidToken("truncated within a shard's position")
 			}
 			fields[i], rest = value, rest[n:]
 		}
 		if fields[0] > math.MaxUint32 || int(fields[0]) <= previous {
-			return 0, nil, invalidToken("shard %d after %d", fields[0], previous)
+			return 0, nil, invalidToken("shard %d is out of order after shard %d", fields[0], previous)
 		}
 		previous = int(fields[0])
 		numbers[shard.ID(fields[0])] = [2]uint64{fields[1], fields[2]}
@@ -88,8 +88,8 @@ func decodeToken(format byte, token string) (mark uint64, numbers map[shard.ID][
 	return binary.LittleEndian.Uint64(b[1:]), numbers, nil
 }
 
-// ReadToken says how far shards had come by what answers showed; see AtLeast. It is printable, good at all nodes of its cluster and for other
-// processes, and must not be looked into. The empty one demands nothing.
+// ReadToken names a state of one or more shards; see [AtLeast]. It is opaque, printable, and valid in any process and
+// at any node of its cluster. The empty token demands nothing.
 type ReadToken string
 
 // seen is how far a shard had come; see ostrakapb.GetResponse.
@@ -110,7 +110,7 @@ func (t ReadToken) read(mark uint64) (map[shard.ID]seen, error) {
 		return nil, err
 	}
 	if of != mark {
-		return nil, fmt.Errorf("%w: the token is of another", ErrWrongCluster)
+		return nil, fmt.Errorf("%w: the token is from another cluster", ErrWrongCluster)
 	}
 	all := make(map[shard.ID]seen, len(numbers))
 	for id, n := range numbers {
@@ -119,8 +119,8 @@ func (t ReadToken) read(mark uint64) (map[shard.ID]seen, error) {
 	return all, nil
 }
 
-// MergeTokens makes one token of several, of the same shards or others: a read that names it sees what each of them is of. A session
-// that merges each answer's into its own sees its own writes, and never goes back in time. Errors: ErrInvalid, ErrWrongCluster.
+// MergeTokens combines tokens into one that demands all that they do. A session that merges the token of each result
+// into its own gets read-your-writes and monotonic reads. Errors: [ErrInvalid], [ErrWrongCluster].
 func MergeTokens(tokens ...ReadToken) (ReadToken, error) {
 	merged := make(map[shard.ID]seen)
 	var mark uint64
@@ -133,7 +133,7 @@ func MergeTokens(tokens ...ReadToken) (ReadToken, error) {
 			return "", err
 		}
 		if len(merged) > 0 && of != mark {
-			return "", fmt.Errorf("%w: the tokens are of two", ErrWrongCluster)
+			return "", fmt.Errorf("%w: the tokens are from different clusters", ErrWrongCluster)
 		}
 		mark = of
 		for id, n := range numbers {

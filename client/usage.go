@@ -8,18 +8,18 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Usage is what slots hold and how they are used, as the last few seconds show it.
+// Usage is the size of slots and keys, and their load over the last few seconds.
 type Usage struct {
-	// Slots in ascending order, without those that hold nothing and were not used.
+	// Slots are in ascending order. Empty, unused slots are omitted.
 	Slots []SlotUsage `json:"slots,omitempty"`
-	// Hottest and Largest keys, the hottest and largest first.
+	// Hottest and Largest are in descending order.
 	Hottest []HotKey   `json:"hottest,omitempty"`
 	Largest []LargeKey `json:"largest,omitempty"`
-	// Silent are nodes that did not answer: what they know is missing.
+	// Silent lists the nodes that did not answer. Their figures are missing.
 	Silent []string `json:"silent,omitempty"`
 }
 
-// SlotUsage is one slot. Reads are those of all replicas, estimated from samples.
+// SlotUsage is one slot's size and load. Reads are estimated from samples at all replicas.
 type SlotUsage struct {
 	Slot            shard.Slot `json:"slot"`
 	Shard           shard.ID   `json:"shard"`
@@ -30,7 +30,8 @@ type SlotUsage struct {
 	WritesPerSecond float64    `json:"writes_per_second"`
 }
 
-// HotKey is a key that is used often. The rates are estimated from samples, and together too high by ErrorPerSecond at most.
+// HotKey is a frequently used key. The rates are estimated from samples; their sum is too high by at most
+// ErrorPerSecond.
 type HotKey struct {
 	Key             []byte     `json:"-"`
 	Slot            shard.Slot `json:"slot"`
@@ -40,7 +41,7 @@ type HotKey struct {
 	ErrorPerSecond  float64    `json:"error_per_second"`
 }
 
-// LargeKey is a key with the bytes of it and its value.
+// LargeKey is a large key. Bytes counts the key and its value.
 type LargeKey struct {
 	Key   []byte     `json:"-"`
 	Slot  shard.Slot `json:"slot"`
@@ -51,8 +52,8 @@ type LargeKey struct {
 // usageKeysMax is the most keys that a node reports.
 const usageKeysMax = 128
 
-// Usage tells how the cluster is used: of all slots if slots is set, and of at most keys of the hottest and of the largest keys (up to 128;
-// of the largest 16 of each shard are known). Errors: ErrNoEndpoint, ErrUnavailable.
+// Usage reports the hottest and the largest keys, at most keys (0 to 128) of each, and every slot if slots is set. Only
+// each shard's 16 largest keys are tracked. Errors: [ErrInvalid], [ErrNoEndpoint], [ErrUnavailable].
 func (a *Admin) Usage(ctx context.Context, slots bool, keys int) (*Usage, error) {
 	if err := checkRange("keys", keys, 0, usageKeysMax); err != nil {
 		return nil, err

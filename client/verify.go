@@ -8,20 +8,20 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Verified is what came of comparing a shard's replicas, or some slots of it.
+// Verified is the result of comparing a shard's replicas, in all slots or in those done so far.
 type Verified struct {
 	Shard shard.ID `json:"shard"`
-	// Slots looked at, and the keys and bytes in them, as the leader has them.
+	// Slots is the number of slots compared. Keys and Bytes are the leader's totals for them.
 	Slots int   `json:"slots"`
 	Keys  int64 `json:"keys"`
 	Bytes int64 `json:"bytes"`
-	// Replicas that were compared, and those that said nothing, at least at one time, with the reason.
+	// Compared lists the replicas that were compared, and Silent those that failed to answer at least once.
 	Compared    []shard.ReplicaID `json:"compared"`
 	Silent      []SilentReplica   `json:"silent,omitempty"`
 	Differences []SlotDifference  `json:"differences,omitempty"`
 }
 
-// SilentReplica is a replica that was not compared.
+// SilentReplica is a replica that did not answer, with the reason.
 type SilentReplica struct {
 	Replica shard.ReplicaID `json:"replica"`
 	Node    string          `json:"node"`
@@ -31,17 +31,19 @@ type SilentReplica struct {
 // SlotDifference is a slot in which replicas differ.
 type SlotDifference struct {
 	Slot uint16 `json:"slot"`
-	// Odd replicas differ from what a majority of voters agrees on; none: nobody can tell who is right. Fenced are those of them that were
-	// stopped, and are replaced; NotFenced says why others were not.
+	// Odd lists the replicas that differ from a majority of the voters; it is empty if no majority agrees. Fenced are
+	// those of them that were stopped for replacement, and NotFenced says why others were not.
 	Odd       []shard.ReplicaID `json:"odd"`
 	Fenced    []shard.ReplicaID `json:"fenced"`
 	NotFenced string            `json:"not_fenced,omitempty"`
 	Text      string            `json:"text"`
 }
 
-// Verify compares the replicas of a shard by checksums of what they have in memory at one index of the log, a few slots at a time. progress,
-// where it is not nil, is called after each few slots with what came of the shard so far. A replica that differs from a majority is stopped and
-// replaced. Each few slots have the deadline that ctx or the Admin's options give. Errors: ErrInvalid for a shard that isn't there, ErrUnavailable, ErrNoEndpoint.
+// Verify compares a shard's replicas by checksums of their in-memory data at one log index, a few slots per step. A
+// replica that differs from a majority is stopped and replaced. If progress is not nil, it is called after each step
+// with the result so far. If ctx has no deadline, the Admin's timeout applies to each step.
+//
+// Errors: [ErrInvalid] for an unknown shard, [ErrUnavailable], [ErrNoEndpoint].
 func (a *Admin) Verify(ctx context.Context, id shard.ID, progress func(Verified)) (Verified, error) {
 	sum := Verified{Shard: id, Compared: []shard.ReplicaID{}}
 	silent := make(map[shard.ReplicaID]SilentReplica)

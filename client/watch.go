@@ -19,16 +19,16 @@ import (
 type ChangeKind uint8
 
 const (
-	// ChangeSet: the key has Value and TTL from now on. So it is told of every write that leaves the key there, by whatever call.
+	// ChangeSet is any write that leaves the key in place. The change has its new Value and TTL.
 	ChangeSet ChangeKind = 1
-	// ChangeDelete: the key was deleted.
+	// ChangeDelete means that the key was deleted.
 	ChangeDelete ChangeKind = 2
-	// ChangeExpire: the key had expired, and was removed for that. That may come some time after it expired; and not at all if it was
-	// written meanwhile, which is then a set of a key that did not exist.
+	// ChangeExpire means that an expired key was removed, which may be some time after it expired. If the key is
+	// written first, there is only a ChangeSet without Previous.
 	ChangeExpire ChangeKind = 3
 )
 
-// String is "set", "delete" or "expire".
+// String returns "set", "delete" or "expire".
 func (k ChangeKind) String() string {
 	switch k {
 	case ChangeSet:
@@ -45,33 +45,35 @@ func (k ChangeKind) String() string {
 type Change struct {
 	Kind  ChangeKind
 	Key   []byte
-	Value []byte // of a set
-	// Version of the key after a set; of the shard's counter at a delete or an expiry. A key's changes come in ascending order of it.
+	Value []byte // for ChangeSet
+	// Version is the key's version after a set, or the shard's write counter at a delete or expiry. A key's changes
+	// arrive in ascending order of it.
 	Version uint64
-	// Time is when the change was made by its shard's own clock, to the millisecond.
+	// Time is when the change was made, by the shard's clock, in whole milliseconds.
 	Time time.Time
-	// TTL is the life that a set left the key with, from Time on; 0: it does not expire, or only with its lease, which then is a change.
+	// TTL is the key's time to live after a set, counted from Time. It is 0 if the key has none or is attached to a
+	// lease.
 	TTL time.Duration
-	// Previous is the key's state before; nil: it did not exist. Its Value is there only with [WithPrevious], and its TTL never.
+	// Previous is the key before the change; nil if it did not exist. Its Value is set only with [WithPrevious], and
+	// its TTL never.
 	Previous *Value
 }
 
-// CompactedError ends a watch whose changes the cluster does not hold any more. errors.Is(err, ErrCompacted).
+// CompactedError ends a watch that needs changes which the cluster no longer keeps. It matches [ErrCompacted].
 type CompactedError struct {
-	// Restart is where to begin again: behind what this watch has yielded, and where it was too late, behind what had happened when it
-	// learnt of that. What lies between is lost to watches: begin one from Restart, and then read the keys as they are now. In a
-	// shard that this watch had not heard from, that one may be too late in turn, and tells of another Restart.
+	// Restart is a position after the gap. To recover, start a watch from it and then read the keys' current values.
+	// That watch may fail the same way for a shard that this one had not heard from, with a later Restart.
 	Restart Token
 }
 
 func (e *CompactedError) Error() string {
-	return "compacted: changes that the watch needs are not held any more"
+	return "compacted: the watch needs changes that the cluster no longer keeps"
 }
 
 // Is makes errors.Is(err, ErrCompacted) true.
 func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 
-// WatchOption changes what Watch does.
+// WatchOption configures [Client.Watch].
 type WatchOption func(*watchOptions)
 
 type watchOptions struct {
@@ -80,21 +82,22 @@ type watchOptions struct {
 	buffer   int
 }
 
-// From goes on behind a token of an earlier watch, which should have been one of the same keys.
+// From resumes after the token of an earlier watch of the same keys. A token from another cluster is refused with
+// [ErrWrongCluster]. One that is ahead of a shard ends the watch with [ErrInvalid].
 func From(t Token) WatchOption { return func(o *watchOptions) { o.from = &t } }
 
-// WithPrevious yields changes with the values that keys had before.
+// WithPrevious includes each key's previous value in its change.
 func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = true } }
 
-// DefaultWatchBuffer is what a watch buffers at most, in bytes.
+// DefaultWatchBuffer is the default of [Buffer], in bytes.
 const DefaultWatchBuffer = 256 << 10
 
-// Buffer bounds the bytes of changes that are held here because nobody has called Next for them yet; default DefaultWatchBuffer. Each
-// shard is given its part of it, and may exceed that by one change. Beyond it the nodes hold the changes, as long as they can.
+// Buffer limits the bytes of changes that wait in this process for [Watch.Next]. It must be positive. It is divided
+// among the shards, each of which may exceed its share by one change. Further changes wait in the nodes' histories.
 func Buffer(bytes int) WatchOption { return func(o *watchOptions) { o.buffer = bytes } }
 
-// Watch follows the changes of some keys. Make it with [Client.Watch], and Close it. Next and Changes are for one goroutine at a
-// time; Token and Close for any.
+// Watch is a stream of changes, created by [Client.Watch]. The caller must close it. Next and Changes are for one
+// goroutine at a time; Token and Close may be called from any.
 type Watch struct {
 	c        *Client
 	keys     KeyRange
@@ -140,19 +143,19 @@ type arrival struct {
 	bytes  int64
 }
 
-// Watch follows the changes of all keys in a range: [Key], [Prefix], [All] or any other. Without [From] it yields no change that was
-// acknowledged before the call, and every one that is made after it has returned; with it, every one behind the token. Each change
-// comes exactly once; changes of one key in their order, of different keys in one as they arrive. When nodes fail or
-// leaders change the watch goes on elsewhere by itself, for as long as that takes.
+// Watch streams the changes to the keys in a range, such as [Key], [Prefix] or [All]. It delivers every change made
+// after it returns and none acknowledged before it was called; with [From], every change after the token. Each change
+// is delivered exactly once, in order per key. The watch survives node failures and leader changes, however long they
+// take.
 //
-// What is not read in time waits in this process up to [Buffer], and in the nodes' histories as far as those reach. Then, or where
-// the token is too old, the watch ends with a [*CompactedError]. Writes never wait for watches.
+// Unread changes wait in this process up to [Buffer], and then in the nodes' histories. If those no longer reach back
+// far enough, the watch ends with a [*CompactedError]. Watches never block writes.
 //
-// To follow keys from their present state on, begin a watch first and then [Client.Scan]: a change whose version is not above that of
-// the key scanned is part of what was scanned.
+// To mirror a range, start the watch and then [Client.Scan] it. Skip changes whose version is not above the scanned
+// one.
 //
-// ctx, or the client's timeout, bounds the call, not the watch. Errors: ErrInvalid (for a token that is none, too), ErrWrongCluster,
-// ErrUnavailable, ErrUnsupported where nodes keep no history.
+// ctx, or the client's timeout, limits this call and not the watch. Errors: [ErrInvalid], [ErrWrongCluster],
+// [ErrUnavailable], and [ErrUnsupported] if the nodes keep no history.
 func (c *Client) Watch(ctx context.Context, keys KeyRange, opts ...WatchOption) (*Watch, error) {
 	o := watchOptions{buffer: DefaultWatchBuffer}
 	for _, opt := range opts {
@@ -201,7 +204,7 @@ func (c *Client) checkWatch(keys KeyRange, o *watchOptions) error {
 		return &InvalidError{Field: "buffer", Message: "must be positive"}
 	}
 	if len(keys.End) > 0 && bytes.Compare(keys.Start, keys.End) >= 0 {
-		return &InvalidError{Field: "range", Message: "ends before it begins"}
+		return &InvalidError{Field: "range", Message: "the end must be after the start"}
 	}
 	// The end of the range of one key is a byte longer than that.
 	if most := c.routes.Load().keyBytesMax; most > 0 {
@@ -221,7 +224,7 @@ func (w *Watch) place(ctx context.Context, rt *routes, from *Token) error {
 		}
 		for id := range positions {
 			if rt.shards[id] == nil {
-				return &InvalidError{Field: "token", Message: fmt.Sprintf("names shard %d, which there is not", id)}
+				return &InvalidError{Field: "token", Message: fmt.Sprintf("it names shard %d, which does not exist", id)}
 			}
 		}
 		for _, p := range w.parts {
@@ -277,8 +280,9 @@ func (p *positionCall) send(ctx context.Context, _ []*request) {
 	}))
 }
 
-// Next returns the next change, and waits for it. Errors: ctx's, even while changes wait, after which the watch goes on; and those that end it: a
-// *CompactedError, ErrClosed, ErrLimit where a node has too many watches, ErrUnsupported.
+// Next waits for the next change. If ctx has ended it returns ctx's error, even if changes are buffered, and the watch
+// stays usable. Other errors end the watch: [*CompactedError], [ErrWrongCluster], [ErrInvalid] for a token that is
+// ahead of a shard, [ErrLimit] if a node has too many watches, [ErrUnsupported], [ErrClosed].
 func (w *Watch) Next(ctx context.Context) (Change, error) {
 	if err := ctx.Err(); err != nil {
 		return Change{}, err
@@ -298,7 +302,7 @@ func (w *Watch) Next(ctx context.Context) (Change, error) {
 	}
 }
 
-// Changes yields what Next returns. An error ends the iteration: it is yielded with an empty change.
+// Changes iterates over the results of [Watch.Next]. An error is yielded with a zero Change and ends the iteration.
 func (w *Watch) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		for {
@@ -356,8 +360,8 @@ func changeOf(m *ostrakapb.Change) Change {
 	return c
 }
 
-// Token returns the place behind the last change that Next has returned. It moves on while nothing happens to the watch's keys, too:
-// whoever keeps it should do so now and then, not only with changes.
+// Token returns the position after the last change that Next returned. It also advances while the watched keys are
+// idle, so save it periodically and not only after changes.
 func (w *Watch) Token() Token {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -372,7 +376,7 @@ func (w *Watch) tokenLocked() Token {
 	return newToken(clusterMark(w.c.ClusterID()), positions)
 }
 
-// Close ends the watch: what waits to be read is dropped, and Next returns ErrClosed. It may be called again.
+// Close ends the watch and drops buffered changes. Next then returns [ErrClosed]. Close is idempotent.
 func (w *Watch) Close() error {
 	w.mu.Lock()
 	w.queue, w.err = nil, ErrClosed // at once, or what arrives between would be yielded without what came before it

@@ -8,8 +8,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Token is a place in the changes of a watch's keys, from which a watch can go on: of the same process or another, at the same nodes
-// or others. It is printable, and must not be looked into; it is good as long as the cluster holds what came after it.
+// Token is a position from which a watch can resume; see [From]. It is opaque, printable, and valid in any process and
+// at any node of its cluster, as long as the cluster keeps the changes after it.
 type Token string
 
 // position is a place in the order of one shard's changes. See ostrakapb.Position.
@@ -44,12 +44,12 @@ func (t Token) read(mark uint64) (map[shard.ID]position, error) {
 		return nil, err
 	}
 	if of != mark {
-		return nil, fmt.Errorf("%w: the token is of another", ErrWrongCluster)
+		return nil, fmt.Errorf("%w: the token is from another cluster", ErrWrongCluster)
 	}
 	positions := make(map[shard.ID]position, len(numbers))
 	for id, n := range numbers {
 		if n[1] > math.MaxUint32 {
-			return nil, invalidToken("shard %d, index %d", id, n[1])
+			return nil, invalidToken("shard %d: index %d is out of range", id, n[1])
 		}
 		positions[id] = position{n[0], uint32(n[1]) - 1}
 	}

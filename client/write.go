@@ -212,7 +212,8 @@ func (c *Client) Append(ctx context.Context, key, value []byte) (AppendResult, e
 	return AppendResult{Length: result.GetAppend().GetLength(), Version: result.GetAppend().GetVersion()}, err
 }
 
-var expireOp = declareWrite("expire", (*ostrakapb.OpResult).GetExpire, (*ostrakapb.ExpireResponse).GetVersion, mustExist)
+var expireOp = declareWrite("expire", (*ostrakapb.OpResult).GetExpire, (*ostrakapb.ExpireResponse).GetVersion,
+	mustExist)
 
 // Expire sets a key's time to live within a [Batch]; see [Client.Expire].
 func Expire(key []byte, ttl time.Duration) Op {

@@ -1,15 +1,15 @@
-// Package clienttest runs an Ostraka cluster inside a test's process: real nodes, with their logs, elections and sockets on
-// loopback, not a mock. A test that passes against it has met the timeouts, conditions and versions that it will meet in production.
+// Package clienttest runs an Ostraka cluster inside a test's process. The nodes are real, with logs, elections and
+// loopback sockets, so a test meets the same timeouts, conditions and versions as production code.
 //
 //	func TestOrders(t *testing.T) {
 //		c := clienttest.Start(t).Client(t)
 //		…
 //	}
 //
-// One node is ready in well under a second. What a test does not see here: kill -9, a paused process, a full disk. [Cluster.Stop]
-// ends a node as SIGTERM would, and the log is synced as with --sync interval, so that tests don't wait for disks.
+// It does not simulate crashes, paused processes or full disks. [Cluster.Stop] shuts a node down gracefully, and logs
+// are synced as with --sync interval, so tests do not wait for the disk.
 //
-// Tests may share a cluster, each with keys of its own, by [Open] in TestMain.
+// To share one cluster among tests, call [Open] in TestMain and give each test its own keys.
 package clienttest
 
 import (
@@ -39,7 +39,7 @@ const (
 	startTimeout = 30 * time.Second
 )
 
-// Option changes what Start and Open make.
+// Option configures [Start] and [Open].
 type Option func(*config)
 
 type config struct {
@@ -48,25 +48,25 @@ type config struct {
 	configure               func(*server.Config)
 }
 
-// WithNodes sets how many nodes there are, 1 to 9. Default: 1, which needs no majority of others. Take 3 to see changes of leaders.
+// WithNodes sets the number of nodes, 1 to 9. Default: 1. Use 3 to test leader changes.
 func WithNodes(n int) Option { return func(c *config) { c.nodes = n } }
 
-// WithShards sets into how many shards the keys are cut. Default: that of [client.BootstrapSpec].
+// WithShards sets the number of shards. Default: as in [client.BootstrapSpec].
 func WithShards(n int) Option { return func(c *config) { c.shards = n } }
 
-// WithReplicas sets how many replicas each shard has. Default: 3, or the number of nodes where that is less.
+// WithReplicas sets the number of replicas per shard. Default: 3, or the number of nodes if that is less.
 func WithReplicas(n int) Option { return func(c *config) { c.replicas = n } }
 
-// WithLogger receives the nodes' logs. Default: they are dropped, but for what ends a node.
+// WithLogger receives the nodes' logs. By default they are discarded; a fatal error still fails the test.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l } }
 
-// WithServerConfig changes each node's configuration before it starts: limits, for instance. ID, addresses and directory tell which node it is. They are
-// the cluster's own and stay as they are.
+// WithServerConfig edits each node's configuration before it starts, for example to set limits. The ID, addresses and
+// data directory identify the node; changes to them are ignored.
 func WithServerConfig(change func(*server.Config)) Option {
 	return func(c *config) { c.configure = change }
 }
 
-// Cluster is a running cluster. Its methods are safe for use by many goroutines.
+// Cluster is a running cluster. It is safe for concurrent use.
 type Cluster struct {
 	cfg config
 	dir string
@@ -89,8 +89,8 @@ type node struct {
 	err  error         // after over
 }
 
-// Start makes a cluster that is ready for calls, and ends it with the test. It fails the test if that can't be done, or if a node
-// ends by itself.
+// Start starts a cluster, waits until it is ready, and closes it when the test ends. It fails the test if the cluster
+// does not start or a node exits unexpectedly.
 func Start(tb testing.TB, opts ...Option) *Cluster {
 	tb.Helper()
 	c, err := Open(opts...)
@@ -105,10 +105,10 @@ func Start(tb testing.TB, opts ...Option) *Cluster {
 	return c
 }
 
-// Open makes a cluster that is ready for calls. The caller closes it, which removes its files.
+// Open starts a cluster and waits until it is ready. The caller must close it, which removes its files.
 //
-// Errors: an option out of range, whatever keeps a node from starting, ErrConfig of package server, or a cluster that is not ready
-// within 30 s.
+// It fails for an option out of range, a node that cannot start ([server.ErrConfig], for example), or a cluster that is
+// not ready within 30 s.
 func Open(opts ...Option) (*Cluster, error) {
 	cfg := config{nodes: 1, logger: slog.New(slog.DiscardHandler)}
 	for _, opt := range opts {
@@ -197,7 +197,7 @@ func (c *Cluster) run(i int, first net.Listener) error {
 		c.cfg.configure(&cfg)
 		identify()
 	}
-	cfg.Fatal = func(err error) { c.fail(fmt.Errorf("clienttest: node %s can't go on: %w", id, err)) }
+	cfg.Fatal = func(err error) { c.fail(fmt.Errorf("clienttest: node %s failed: %w", id, err)) }
 	cfg.Bind = func(to string) (net.Listener, error) {
 		if l := first; l != nil && to == address {
 			first = nil
@@ -241,13 +241,13 @@ func (c *Cluster) failure() error {
 	return c.failed
 }
 
-// Endpoints returns the nodes' addresses, those of stopped nodes too, in the order of [Cluster.Nodes].
+// Endpoints returns the addresses of all nodes, stopped ones included, in the order of [Cluster.Nodes].
 func (c *Cluster) Endpoints() []string { return append([]string(nil), c.endpoints...) }
 
-// Nodes returns the nodes' ids: n1, n2, ….
+// Nodes returns the nodes' IDs: n1, n2, and so on.
 func (c *Cluster) Nodes() []string { return append([]string(nil), c.ids...) }
 
-// Client returns a client of the cluster, which is closed with the test.
+// Client returns a client of the cluster, which is closed when the test ends.
 func (c *Cluster) Client(tb testing.TB, opts ...client.Option) *client.Client {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -264,8 +264,8 @@ func (c *Cluster) Client(tb testing.TB, opts ...client.Option) *client.Client {
 	return cl
 }
 
-// Stop ends a node as SIGTERM would: it hands its leaderships over, and ends the calls that run. The shards go on where a
-// majority of replicas is left. It returns once the node has ended; stopping one that does not run does nothing.
+// Stop shuts a node down as SIGTERM does: it transfers its leaderships and drains its calls. Shards that keep a quorum
+// stay available. Stop returns when the node has exited, and does nothing if it is not running.
 func (c *Cluster) Stop(id string) error {
 	if _, err := c.index(id); err != nil {
 		return err
@@ -284,7 +284,7 @@ func (c *Cluster) Stop(id string) error {
 	return n.err
 }
 
-// Restart starts a node that was stopped, with the data that it had. Starting one that runs does nothing.
+// Restart starts a stopped node with its existing data. It does nothing if the node is running.
 func (c *Cluster) Restart(id string) error {
 	i, err := c.index(id)
 	if err != nil {
@@ -310,10 +310,11 @@ func (c *Cluster) index(id string) (int, error) {
 			return i, nil
 		}
 	}
-	return 0, fmt.Errorf("clienttest: there is no node %q, there are %v", id, c.ids)
+	return 0, fmt.Errorf("clienttest: unknown node %q; the nodes are %v", id, c.ids)
 }
 
-// Close ends all nodes and removes their files. It returns what ended a node before that, if anything did. It may be called again.
+// Close stops all nodes and removes their files. It returns the error of a node that exited unexpectedly, if any. It
+// may be called again.
 func (c *Cluster) Close() error {
 	c.moving.Lock()
 	defer c.moving.Unlock()
