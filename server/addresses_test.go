@@ -86,15 +86,18 @@ func TestAddressesStayAsGiven(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if said := made.GetWarnings(); (len(said) == 1 && strings.HasSuffix(said[0], "uses "+tc.want)) != tc.warns {
+				if said := made.GetWarnings(); (len(said) == 1 &&
+					strings.HasSuffix(said[0], "uses "+tc.want)) != tc.warns {
 					t.Errorf("warnings: %q", said)
 				}
 				for range 2 {
 					time.Sleep(20 * time.Second) // virtual
 					for _, n := range c.nodes {
 						mapped, _ := n.Map().Node("n1")
-						if known, _ := n.Address("n1"); mapped.Address != tc.want || known != tc.want || n.Map().Epoch() != 1 {
-							t.Errorf("%s has n1 at %s, and at %s in epoch %d", n.NodeID(), known, mapped.Address, n.Map().Epoch())
+						if known, _ := n.Address("n1"); mapped.Address != tc.want || known != tc.want ||
+							n.Map().Epoch() != 1 {
+							t.Errorf("%s has n1 at %s, and at %s in epoch %d", n.NodeID(), known, mapped.Address,
+								n.Map().Epoch())
 						}
 					}
 					c.stops[0]()
@@ -120,7 +123,8 @@ func TestBootstrapWithWrongOwnAddress(t *testing.T) {
 		defer c.stop()
 		c.specs[0].Address = "n1:9"
 		made, err := c.nodes[0].Bootstrap(t.Context(), &ostrakapb.BootstrapRequest{Nodes: c.specs})
-		if mapped, _ := c.nodes[0].Map().Node("n1"); err != nil || mapped.Address != "n1:1" || len(made.GetWarnings()) != 1 {
+		if mapped, _ := c.nodes[0].Map().Node("n1"); err != nil || mapped.Address != "n1:1" ||
+			len(made.GetWarnings()) != 1 {
 			t.Errorf("at %s: %v, %v", mapped.Address, made, err)
 		}
 	})
@@ -132,7 +136,8 @@ func (c *virtualCluster) addCopy(of int) int {
 	cfg, host := c.configs[of], c.network.Host("copy")
 	identity, err := disk.ReadFile(cfg.FS, "/data/node.json")
 	cfg.FS, cfg.Memory, cfg.Listen, cfg.Bind, cfg.Dial = disk.NewMem(), storage.NewMemory(), "copy:1", host.Listen, host.Dial
-	if err = errors.Join(err, disk.MkdirAll(cfg.FS, "/data"), disk.WriteFileAtomic(cfg.FS, "/data/node.json", identity)); err != nil {
+	if err = errors.Join(err, disk.MkdirAll(cfg.FS, "/data"),
+		disk.WriteFileAtomic(cfg.FS, "/data/node.json", identity)); err != nil {
 		c.t.Fatal(err)
 	}
 	c.configs, c.nodes = append(c.configs, cfg), append(c.nodes, nil)
@@ -145,7 +150,8 @@ func (c *virtualCluster) wantUp(ctx context.Context, i int) {
 	time.Sleep(time.Minute) // virtual
 	st, err := admin.New(c.nodes[0].control, nil, admin.Settings{}).Status(ctx, &ostrakapb.StatusRequest{})
 	mapped, _ := c.nodes[0].Map().Node(c.nodes[i].NodeID())
-	if code, body := c.readyz(i); err != nil || st.GetNodes()[i].GetState() != "up" || mapped.Address != c.configs[i].Listen || code != 200 {
+	if code, body := c.readyz(i); err != nil || st.GetNodes()[i].GetState() != "up" ||
+		mapped.Address != c.configs[i].Listen || code != 200 {
 		c.t.Errorf("mapped at %s, /readyz %d %s, status %v, %v", mapped.Address, code, body, st.GetNodes(), err)
 	}
 }
@@ -194,7 +200,8 @@ func TestOriginalReturnsAfterItsCopy(t *testing.T) {
 				log := captureLog(&c.configs[2])
 				c.run(2)
 				time.Sleep(10 * time.Second) // virtual
-				if code, body := c.readyz(2); code != 503 || !strings.Contains(body, "copy:1") || !strings.Contains(log.String(), "its_address=copy:1") {
+				if code, body := c.readyz(2); code != 503 || !strings.Contains(body, "copy:1") ||
+					!strings.Contains(log.String(), "its_address=copy:1") {
 					t.Errorf("while both run: %d %s\n%s", code, body, log)
 				}
 				if at, _ := c.nodes[0].Address("n3"); at != "copy:1" {

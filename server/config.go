@@ -43,11 +43,11 @@ type Config struct {
 	// Sync says when a write counts as durable: SyncAlways (the default) or SyncInterval.
 	Sync string
 
-	// WatchHistoryBytes bounds the latest changes that each replica keeps in memory for those who watch it: raftfsm.Config.HistoryBytes.
+	// WatchHistoryBytes bounds the recent changes that each replica keeps for watches. See raftfsm.Config.HistoryBytes.
 	WatchHistoryBytes int
 
-	// LeaseReads has replicas here promise their leaders to elect nobody for as long as Timing.Election, and leaders answer lease reads by
-	// such promises. See raftfsm.Config.LeaseReads.
+	// LeaseReads lets leaders answer lease reads without a round trip. In return, followers do not vote for
+	// Timing.Election after each message from their leader. See raftfsm.Config.LeaseReads.
 	LeaseReads bool
 
 	// ClockStepMax is the longest outage that counts against TTLs without an operator. Default 7 days, at least 10 s.
@@ -59,9 +59,9 @@ type Config struct {
 	Verify    raftfsm.VerifyConfig
 	Reaping   raftfsm.ReapConfig
 	Limits    Limits
-	// MaxMemory bounds, in bytes, what all replicas here take in memory; 0: no limit. At it, writes that would take more are refused by
-	// every shard with a voter here, until use has come down to 95 %. It is not the whole process's: leave a quarter on top, and 256 MiB at least,
-	// where the system ends a process that takes more.
+	// MaxMemory bounds the bytes that all replicas here take; 0 means no limit. At the limit, every shard with a voter
+	// here refuses writes that need more, until use is down to 95 %. The process needs a quarter on top, and at least
+	// 256 MiB.
 	MaxMemory int64
 	// DrainTimeout bounds handing leaderships over and ending running calls at shutdown. Default 15 s.
 	DrainTimeout time.Duration
@@ -71,8 +71,8 @@ type Config struct {
 	// process; the default logs and exits with status 1.
 	Fatal func(error)
 
-	// The rest is injected by tests and simulation, so that whole clusters run in one process and in virtual time.
-	// Defaults: the system's.
+	// The rest is injected by tests and simulation, which run whole clusters in one process and in virtual time. The
+	// defaults are the system's.
 	Clock raftfsm.Clock
 	FS    disk.FS
 	// Memory, where set, holds logs, terms and votes instead of files. Nothing locks the data directory then.
@@ -95,8 +95,9 @@ const maxMemoryLeast = 16 << 20
 const (
 	// SyncAlways: nothing is acknowledged before it was synced on a majority.
 	SyncAlways = "always"
-	// SyncInterval: what is acknowledged is in the kernels' memory of a majority, and synced within 100 ms. Killed
-	// processes lose nothing; when machines stop, that window can be lost, and the replicas on them have no vote until they have caught up.
+	// SyncInterval: an acknowledged write has reached the kernels of a majority, and is synced within 100 ms. A killed
+	// process loses nothing. A machine that crashes can lose that window, and its replicas can't vote until they catch
+	// up.
 	SyncInterval = "interval"
 )
 
@@ -112,7 +113,7 @@ func (c Config) withDefaults() (Config, error) {
 		return c, err
 	}
 	if c.DataDir == "" {
-		return c, fmt.Errorf("%w: data-dir is not given", ErrConfig)
+		return c, fmt.Errorf("%w: data-dir is required", ErrConfig)
 	}
 	if err := identity.CheckAddress("listen", c.Listen); err != nil {
 		return c, err
@@ -122,7 +123,8 @@ func (c Config) withDefaults() (Config, error) {
 			return c, err
 		}
 	} else if host, _, _ := net.SplitHostPort(c.Listen); identity.IsWildcard(host) {
-		return c, fmt.Errorf("%w: listen %q names no host that others could reach: give --advertise host:port", ErrConfig, c.Listen)
+		return c, fmt.Errorf("%w: listen %q is a wildcard address: set --advertise to the host:port that others reach",
+			ErrConfig, c.Listen)
 	}
 	for _, p := range c.Peers {
 		if err := identity.CheckReachable("peers", p); err != nil {
@@ -141,7 +143,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("%w: sync %q: want %s or %s", ErrConfig, c.Sync, SyncAlways, SyncInterval)
 	}
 	if c.MaxMemory != 0 && c.MaxMemory < maxMemoryLeast {
-		return c, fmt.Errorf("%w: max-memory is %d bytes: want 0, which is no limit, or at least %d", ErrConfig, c.MaxMemory, maxMemoryLeast)
+		return c, fmt.Errorf("%w: max-memory is %d bytes: want at least %d, or 0 for no limit", ErrConfig, c.MaxMemory,
+			maxMemoryLeast)
 	}
 	if err := c.checkNumbers(); err != nil {
 		return c, err
@@ -161,13 +164,16 @@ func (c Config) withDefaults() (Config, error) {
 		c.Timing.Election = time.Second
 	}
 	if c.Timing.Election < electionLeast || c.Timing.Election > electionMost {
-		return c, fmt.Errorf("%w: election-timeout is %s: want %s to %s, or 0 for the default", ErrConfig, c.Timing.Election, electionLeast, electionMost)
+		return c, fmt.Errorf("%w: election-timeout is %s: want %s to %s, or 0 for the default", ErrConfig,
+			c.Timing.Election, electionLeast, electionMost)
 	}
 	if c.ClockStepMax != 0 && c.ClockStepMax < 10*time.Second { // ordinary elections must not wait for an operator
-		return c, fmt.Errorf("%w: clock-step-max is %s: want at least 10s, or 0 for the default", ErrConfig, c.ClockStepMax)
+		return c, fmt.Errorf("%w: clock-step-max is %s: want at least 10s, or 0 for the default", ErrConfig,
+			c.ClockStepMax)
 	}
 	if c.LeaseReads && c.Timing.Election > promiseMax {
-		return c, fmt.Errorf("%w: election-timeout %s is over %s, the most with lease-reads", ErrConfig, c.Timing.Election, promiseMax)
+		return c, fmt.Errorf("%w: election-timeout %s is above %s, the maximum with lease-reads", ErrConfig,
+			c.Timing.Election, promiseMax)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -176,7 +182,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Fatal == nil {
 		logger := c.Logger
 		c.Fatal = func(err error) {
-			logger.Error("the node can't go on", "error", err)
+			logger.Error("fatal error", "error", err)
 			os.Exit(1)
 		}
 	}
@@ -191,7 +197,10 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Dial == nil {
 		var d net.Dialer
-		c.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
+		c.Dial = func(ctx context.Context, address string) (net.Conn,
+			error) {
+			return d.DialContext(ctx, "tcp", address)
+		}
 	}
 	return c, nil
 }
@@ -202,7 +211,8 @@ func (c *Config) checkNumbers() error {
 		notNegative("drain-timeout", c.DrainTimeout),
 		inRange("verify-share", c.Verify.Share, 1, 100),
 		inRange("expiry-share", c.Reaping.Share, 1, 100),
-		inRange("Timing.LeaderLease", c.Timing.LeaderLease, 5*time.Millisecond, cmp.Or(max(c.Timing.Election, 0), time.Second)),
+		inRange("Timing.LeaderLease", c.Timing.LeaderLease, 5*time.Millisecond,
+			cmp.Or(max(c.Timing.Election, 0), time.Second)),
 		inRange("Timing.Commit", c.Timing.Commit, time.Millisecond, time.Hour),
 		inRange("SegmentBytes", c.SegmentBytes, 4<<10, 2<<30),
 		inRange("snapshot-log-bytes", c.Snapshots.LogBytes, 1, math.MaxInt64),
@@ -243,16 +253,16 @@ func notNegative[N number](name string, got N) error {
 	return nil
 }
 
-// With less than electionLeast nobody is ever elected, with more than electionMost not while anybody waits for it.
+// Below electionLeast no election ever completes, and above electionMost none does before clients give up.
 const (
 	electionLeast = 20 * time.Millisecond
 	electionMost  = time.Minute
 )
 
-// promiseMax is the longest that a vote may have to wait for a promise: candidates are patient for two seconds.
+// promiseMax is the longest that a lease may delay a vote: a request for a vote times out after two seconds.
 const promiseMax = 1500 * time.Millisecond
 
-// promise is how long replicas here elect nobody after each word of their leader; 0: they promise nothing.
+// promise is how long replicas here do not vote after each message from their leader; 0 without lease reads.
 func (c *Config) promise() time.Duration {
 	if !c.LeaseReads {
 		return 0

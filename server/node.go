@@ -131,7 +131,7 @@ func (n *Node) serve(ctx context.Context) error {
 
 // explainListen says what to do about an address that can't be listened on.
 func explainListen(flag string, err error) error {
-	return fmt.Errorf("%w: give another --%s, or end what listens there", err, flag)
+	return fmt.Errorf("%w: choose another --%s, or stop the process that uses the address", err, flag)
 }
 
 // newGRPCServer registers every service.
@@ -166,15 +166,14 @@ func (n *Node) startHTTP() (func(), error) {
 	listener = limitHTTP(s, listener, n.cfg.budget(nil).HTTP)
 	n.background.Go(func() {
 		if err := s.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			n.cfg.Logger.Error("HTTP listener ended", "error", err)
+			n.cfg.Logger.Error("HTTP server failed", "error", err)
 		}
 	})
 	return func() { s.Close() }, nil
 }
 
-// drain hands leaderships over and lets running calls end, both within DrainTimeout. Once this node leads
-// nothing, no call that still runs needs the raft streams, which never end by themselves and would keep a
-// graceful stop waiting.
+// drain transfers leaderships and lets running calls finish, both within DrainTimeout. Once this node leads nothing, no
+// call needs the Raft streams, which would otherwise keep a graceful stop waiting for ever.
 func (n *Node) drain(s *grpc.Server) {
 	n.cfg.Logger.Info("draining")
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.DrainTimeout)
@@ -190,7 +189,7 @@ func (n *Node) drain(s *grpc.Server) {
 	select {
 	case <-stopped:
 	case <-ctx.Done():
-		n.cfg.Logger.Warn("calls that still run after the drain timeout are cut off")
+		n.cfg.Logger.Warn("drain timeout reached: cancelling the remaining calls")
 	}
 	s.Stop()
 }

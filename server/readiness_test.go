@@ -84,7 +84,8 @@ func TestReadinessWithOneShardDown(t *testing.T) {
 				time.Sleep(20 * time.Second) // virtual
 				var holders []int
 				for _, r := range c.nodes[0].Map().Shards()[0].Replicas {
-					holders = append(holders, slices.IndexFunc(c.configs, func(cfg Config) bool { return cfg.ID == string(r.Node) }))
+					holders = append(holders, slices.IndexFunc(c.configs,
+						func(cfg Config) bool { return cfg.ID == string(r.Node) }))
 				}
 				for _, i := range holders[1:] {
 					c.stops[i]()

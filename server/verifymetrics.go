@@ -19,12 +19,12 @@ func newVerifyCollector(node nodeView) *verifyCollector {
 	}
 	return &verifyCollector{
 		node:        node,
-		slots:       desc("slots_total", "Slots in which leaders here compared their shard's replicas."),
-		passes:      desc("passes_total", "Times that leaders here came to the end of a shard."),
-		differences: desc("differences_total", "Slots in which replicas differed. Each is a fault of hardware or program."),
-		fenced:      desc("fenced_total", "Replicas that leaders here had stopped, to be replaced, because they differed."),
-		keys:        desc("keys_total", "Keys that were counted in memory here."),
-		alarm:       desc("alarm", "1 for a shard whose replicas differed when this node, as its leader, last compared them.", "shard"),
+		slots:       desc("slots_total", "Slots whose replicas were compared by leaders on this node."),
+		passes:      desc("passes_total", "Complete comparisons of a shard by leaders on this node."),
+		differences: desc("differences_total", "Slots in which replicas differed. Each is a hardware fault or a bug."),
+		fenced:      desc("fenced_total", "Replicas that leaders on this node stopped because they differed."),
+		keys:        desc("keys_total", "Keys checksummed on this node."),
+		alarm:       desc("alarm", "1 if a shard's replicas differed when this node last compared them.", "shard"),
 	}
 }
 
@@ -42,7 +42,8 @@ func (c *verifyCollector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	s := host.VerifyStats()
-	for d, n := range map[*prometheus.Desc]uint64{c.slots: s.Slots, c.passes: s.Passes, c.differences: s.Differences, c.fenced: s.Fenced, c.keys: s.Keys} {
+	for d, n := range map[*prometheus.Desc]uint64{c.slots: s.Slots, c.passes: s.Passes, c.differences: s.Differences,
+		c.fenced: s.Fenced, c.keys: s.Keys} {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n))
 	}
 	m := c.node.Map()
@@ -52,7 +53,8 @@ func (c *verifyCollector) Collect(out chan<- prometheus.Metric) {
 	for _, s := range m.Shards() {
 		g, here := host.Group(s.ID)
 		if raised := host.Alarm(s.ID) != ""; raised || here && g.IsLeader() {
-			out <- prometheus.MustNewConstMetric(c.alarm, prometheus.GaugeValue, flag(raised), strconv.FormatUint(uint64(s.ID), 10))
+			out <- prometheus.MustNewConstMetric(c.alarm, prometheus.GaugeValue, flag(raised),
+				strconv.FormatUint(uint64(s.ID), 10))
 		}
 	}
 }

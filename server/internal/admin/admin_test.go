@@ -20,15 +20,17 @@ func TestMapAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &ostrakapb.MapResponse{ClusterId: "c1", Map: ostrakapb.EncodeMap(f.m), KeyBytesMax: 32 << 10, ValueBytesMax: 8 << 20,
-		FormatLevel: raftfsm.FormatLevel,
-		Leaders:     f.LeaderHints()}
+	want := &ostrakapb.MapResponse{ClusterId: "c1", Map: ostrakapb.EncodeMap(f.m), KeyBytesMax: 32 << 10,
+		ValueBytesMax: 8 << 20,
+		FormatLevel:   raftfsm.FormatLevel,
+		Leaders:       f.LeaderHints()}
 	if !proto.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	want.Map = nil
 	for _, known := range []uint64{5, 6} { // as new as ours, or newer
-		if got, err := f.admin.Map(t.Context(), &ostrakapb.MapRequest{KnownEpoch: known}); err != nil || !proto.Equal(got, want) {
+		if got, err := f.admin.Map(t.Context(), &ostrakapb.MapRequest{KnownEpoch: known}); err != nil ||
+			!proto.Equal(got, want) {
 			t.Errorf("known epoch %d: %v, %v", known, got, err)
 		}
 	}
@@ -45,7 +47,8 @@ func TestAdminOfABlankNode(t *testing.T) {
 		t.Errorf("blank: %v", err)
 	}
 	got, err := f.admin.Status(t.Context(), &ostrakapb.StatusRequest{})
-	if err != nil || len(got.GetNodes()) != 1 || got.GetNodes()[0].GetState() != stateBlank || got.GetNodes()[0].GetAddress() != "n1.test:7400" {
+	if err != nil || len(got.GetNodes()) != 1 || got.GetNodes()[0].GetState() != stateBlank ||
+		got.GetNodes()[0].GetAddress() != "n1.test:7400" {
 		t.Errorf("status %v, %v", got, err)
 	}
 	f.clusterID = "c1"
@@ -53,7 +56,8 @@ func TestAdminOfABlankNode(t *testing.T) {
 	if !errors.Is(err, reqerr.ErrStarting) {
 		t.Errorf("starting: %v", err)
 	}
-	if got, err := f.admin.Status(t.Context(), &ostrakapb.StatusRequest{}); err != nil || got.GetNodes()[0].GetState() != stateStarting {
+	if got, err := f.admin.Status(t.Context(), &ostrakapb.StatusRequest{}); err != nil ||
+		got.GetNodes()[0].GetState() != stateStarting {
 		t.Errorf("a member that reads its log: %v, %v", got, err)
 	}
 }
@@ -65,14 +69,17 @@ func TestLocalStatus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := got.GetNodes()[0]; len(got.GetNodes()) != 1 || n.GetState() != stateUp || n.GetZone() != "a" || n.GetIncarnation() != 7 || n.GetBuild() == "" {
+	if n := got.GetNodes()[0]; len(got.GetNodes()) != 1 || n.GetState() != stateUp || n.GetZone() != "a" ||
+		n.GetIncarnation() != 7 || n.GetBuild() == "" {
 		t.Errorf("node %v", got.GetNodes())
 	}
 	if got.GetClusterId() != "c1" || got.GetEpoch() != 5 || got.GetMetaLeader() != "n1" || len(got.GetShards()) != 4 {
 		t.Errorf("status %v", got)
 	}
-	want := &ostrakapb.ShardStatus{Id: 2, Slots: 4096, Ranges: []string{"4096-8191"}, Leader: "n3", Preferred: "n2", Term: 6, Keys: 8,
-		Replicas: []*ostrakapb.ReplicaStatus{{Shard: 2, Replica: 4, Node: "n1", Role: "follower", Term: 6, Keys: 8, State: replicaCatchingUp}}}
+	want := &ostrakapb.ShardStatus{Id: 2, Slots: 4096, Ranges: []string{"4096-8191"}, Leader: "n3", Preferred: "n2",
+		Term: 6, Keys: 8,
+		Replicas: []*ostrakapb.ReplicaStatus{{Shard: 2, Replica: 4, Node: "n1", Role: "follower", Term: 6, Keys: 8,
+			State: replicaCatchingUp}}}
 	if !proto.Equal(got.GetShards()[1], want) {
 		t.Errorf("got %v, want %v", got.GetShards()[1], want)
 	}
@@ -97,7 +104,8 @@ func TestWholeStatus(t *testing.T) {
 		nodes[id] = node
 		for j := range node.statuses {
 			s := shard.ID(j + 1)
-			node.statuses[j] = raftfsm.Status{Shard: s, Replica: shard.ReplicaID(3*int(s) - 2 + i), Role: "follower", Term: 4, Applied: uint64(20 + i), Keys: uint64(100 + i)}
+			node.statuses[j] = raftfsm.Status{Shard: s, Replica: shard.ReplicaID(3*int(s) - 2 + i), Role: "follower",
+				Term: 4, Applied: uint64(20 + i), Keys: uint64(100 + i)}
 		}
 	}
 	// n2 led shard 1 in term 3 and has not heard of n3, which leads it in term 5.
@@ -123,10 +131,12 @@ func TestWholeStatus(t *testing.T) {
 	if want := []string{"n1 up", "n2 up", "n3 up"}; !slices.Equal(states, want) {
 		t.Errorf("nodes %v, want %v", states, want)
 	}
-	if s := got.GetShards()[0]; s.GetLeader() != "n3" || s.GetTerm() != 5 || s.GetKeys() != 55 || len(s.GetReplicas()) != 3 {
+	if s := got.GetShards()[0]; s.GetLeader() != "n3" || s.GetTerm() != 5 || s.GetKeys() != 55 ||
+		len(s.GetReplicas()) != 3 {
 		t.Errorf("shard with two leaders: %v", s)
 	}
-	if s := got.GetShards()[1]; s.GetLeader() != "" || s.GetKeys() != 102 || s.GetSlots() != 4096 || s.GetReplicas()[2].GetNode() != "n3" {
+	if s := got.GetShards()[1]; s.GetLeader() != "" || s.GetKeys() != 102 || s.GetSlots() != 4096 ||
+		s.GetReplicas()[2].GetNode() != "n3" {
 		t.Errorf("shard without a leader: %v", s)
 	}
 
@@ -165,7 +175,8 @@ func TestWholeStatus(t *testing.T) {
 func TestLaggingReplicasCatchUp(t *testing.T) {
 	st := &ostrakapb.ShardStatus{}
 	for i, applied := range []uint64{5000, 5000 - behindMax, 5000 - behindMax - 1, 0} {
-		st.Replicas = append(st.Replicas, &ostrakapb.ReplicaStatus{Replica: uint64(i + 1), AppliedIndex: applied, State: replicaOK})
+		st.Replicas = append(st.Replicas,
+			&ostrakapb.ReplicaStatus{Replica: uint64(i + 1), AppliedIndex: applied, State: replicaOK})
 	}
 	st.Replicas[3].State = replicaDamaged
 	summarize(st)

@@ -19,7 +19,8 @@ var clockDecisions = map[ostrakapb.ClockDecision]raftfsm.ClockDecision{
 }
 
 // DecideClock implements ostrakapb.ClusterServer. Each node decides for the shards that it leads.
-func (s *Service) DecideClock(ctx context.Context, r *ostrakapb.DecideClockRequest) (*ostrakapb.DecideClockResponse, error) {
+func (s *Service) DecideClock(ctx context.Context,
+	r *ostrakapb.DecideClockRequest) (*ostrakapb.DecideClockResponse, error) {
 	decision, ok := clockDecisions[r.GetDecision()]
 	if !ok {
 		return nil, reqerr.Field("decision", "want accept or ignore")
@@ -39,7 +40,8 @@ func (s *Service) DecideClock(ctx context.Context, r *ostrakapb.DecideClockReque
 		return local(), nil
 	}
 	ask := func(ctx context.Context, conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.DecideClockResponse, error) {
-		return ostrakapb.NewClusterClient(conn).DecideClock(ctx, &ostrakapb.DecideClockRequest{Local: true, Decision: r.GetDecision()})
+		return ostrakapb.NewClusterClient(conn).DecideClock(ctx,
+			&ostrakapb.DecideClockRequest{Local: true, Decision: r.GetDecision()})
 	}
 	answer := new(ostrakapb.DecideClockResponse)
 	for _, part := range control.AskEach(ctx, s.node, m, local, ask) {

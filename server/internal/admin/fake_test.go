@@ -33,13 +33,15 @@ type fakeNode struct {
 func newFakeNode(t *testing.T) *fakeNode {
 	n := &fakeNode{id: "n1", m: testMap(t), clusterID: "c1", grpc: grpc.NewServer()}
 	for _, s := range n.m.Shards() {
-		n.statuses = append(n.statuses, raftfsm.Status{Shard: s.ID, Replica: s.Replicas[0].ID, Role: roleLeader, Voter: true})
+		n.statuses = append(n.statuses,
+			raftfsm.Status{Shard: s.ID, Replica: s.Replicas[0].ID, Role: roleLeader, Voter: true})
 	}
 	n.admin = New(n, nil, Settings{Build: "test", Limits: store.DefaultLimits()})
 	ostrakapb.RegisterAdminServer(n.grpc, n.admin)
 	listener := bufconn.Listen(1 << 20)
 	go n.grpc.Serve(listener)
-	conn, err := ostrakapb.Dial("node", func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })
+	conn, err := ostrakapb.Dial("node",
+		func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,12 +81,14 @@ func (n *fakeNode) PeerConn(id shard.NodeID) (*grpc.ClientConn, error) {
 func testMap(t testing.TB) *shard.Map {
 	t.Helper()
 	nodes := []shard.Node{{ID: "n1", Address: "n1.test:7400", Zone: "a", Incarnation: 7},
-		{ID: "n2", Address: "n2.test:7400", Zone: "b", Incarnation: 3}, {ID: "n3", Address: "n3.test:7400", State: shard.NodeLeaving}}
+		{ID: "n2", Address: "n2.test:7400", Zone: "b", Incarnation: 3}, {ID: "n3", Address: "n3.test:7400",
+			State: shard.NodeLeaving}}
 	shards := make([]shard.Shard, 4)
 	for i, r := range shard.FreshRanges(len(shards)) {
 		shards[i] = shard.Shard{ID: shard.ID(i + 1), Ranges: []shard.Range{r}, Preferred: "n2"}
 		for j, n := range nodes {
-			shards[i].Replicas = append(shards[i].Replicas, shard.Replica{ID: shard.ReplicaID(3*i + j + 1), Node: n.ID, Voter: j < 2})
+			shards[i].Replicas = append(shards[i].Replicas,
+				shard.Replica{ID: shard.ReplicaID(3*i + j + 1), Node: n.ID, Voter: j < 2})
 		}
 	}
 	m, err := shard.NewMap(5, nodes, shards)

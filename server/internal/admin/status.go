@@ -34,12 +34,10 @@ const (
 
 const roleLeader = "leader"
 
-// behindMax is how many entries a replica may lack of what another has applied, and be ok. Writes wait for one that lacks more, once
-// they can't do without it.
+// behindMax is how many entries a replica may lag behind the most advanced one and still count as ok.
 const behindMax = 1024
 
-// Status implements ostrakapb.AdminServer. What the whole cluster says is merged from every node's own part,
-// and is no consistent picture: each node answered at its own moment.
+// Status implements ostrakapb.AdminServer. It is not a consistent snapshot: each node answers at its own moment.
 func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostrakapb.StatusResponse, error) {
 	m := s.node.Map()
 	if m == nil || r.GetLocal() {
@@ -50,7 +48,8 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 			return control.LocalStatus(ctx, conn, node, s.node.ClusterID())
 		})
 	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), Epoch: uint64(m.Epoch()),
-		FormatLevel: s.node.FormatLevel(), MetaLeader: string(s.node.MetaLeader()), Eviction: s.node.Eviction().String()}
+		FormatLevel: s.node.FormatLevel(), MetaLeader: string(s.node.MetaLeader()),
+		Eviction: s.node.Eviction().String()}
 	shards := describeShards(m)
 	for i, described := range m.Nodes() {
 		answer.Nodes = append(answer.Nodes, nodeOf(parts[i], described))
@@ -67,7 +66,8 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 		for _, r := range described.Replicas {
 			told := func(st *ostrakapb.ReplicaStatus) bool { return st.GetNode() == string(r.Node) }
 			if !slices.ContainsFunc(whole.Replicas, told) {
-				whole.Replicas = append(whole.Replicas, &ostrakapb.ReplicaStatus{Shard: whole.Id, Replica: uint64(r.ID), Node: string(r.Node), Voter: r.Voter})
+				whole.Replicas = append(whole.Replicas, &ostrakapb.ReplicaStatus{Shard: whole.Id, Replica: uint64(r.ID),
+					Node: string(r.Node), Voter: r.Voter})
 			}
 		}
 		summarize(whole)
@@ -81,7 +81,8 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	self := s.node.NodeID()
 	address, _ := s.node.Address(self)
 	node := &ostrakapb.NodeStatus{Id: string(self), Address: address, State: stateUp, Build: s.settings.Build,
-		Incarnation: s.node.Incarnation(), FormatLevel: s.node.FormatLevel(), FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync}
+		Incarnation: s.node.Incarnation(), FormatLevel: s.node.FormatLevel(),
+		FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync}
 	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(),
 		MetaLeader: string(s.node.MetaLeader()), Nodes: []*ostrakapb.NodeStatus{node}}
 	switch {
@@ -110,7 +111,8 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	shards := describeShards(m)
 	for _, st := range s.node.ReplicaStatuses() {
 		if st.Shard == shard.MetaGroup {
-			node.MetaReplica, node.MetaReplicaId = s.replicaState(st, len(m.Nodes()) <= raftfsm.MetaVotersMax), uint64(st.Replica)
+			node.MetaReplica, node.MetaReplicaId = s.replicaState(st,
+				len(m.Nodes()) <= raftfsm.MetaVotersMax), uint64(st.Replica)
 			continue
 		}
 		part := shards[st.Shard]
@@ -127,12 +129,14 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 }
 
 func (s *Service) replicaStatus(st raftfsm.Status) *ostrakapb.ReplicaStatus {
-	return &ostrakapb.ReplicaStatus{Shard: uint32(st.Shard), Replica: uint64(st.Replica), Node: string(s.node.NodeID()), Role: st.Role,
+	return &ostrakapb.ReplicaStatus{Shard: uint32(st.Shard), Replica: uint64(st.Replica), Node: string(s.node.NodeID()),
+		Role: st.Role,
 		Term: st.Term, CommitIndex: st.Commit, AppliedIndex: st.Applied, SnapshotIndex: st.Snapshot, Voter: st.Voter,
 		Keys: st.Keys, Bytes: st.Bytes, Checksum: st.Checksum, State: s.replicaState(st, true)}
 }
 
-// replicaState names how a replica stands. votes: it is to have a vote, as all have but in the meta group of a large cluster.
+// replicaState names a replica's state. votes says that it should be a voter, as all are except in the meta group of a
+// large cluster.
 func (s *Service) replicaState(st raftfsm.Status, votes bool) string {
 	switch {
 	case st.Lost:
@@ -149,7 +153,8 @@ func (s *Service) replicaState(st raftfsm.Status, votes bool) string {
 func describeShards(m *shard.Map) map[shard.ID]*ostrakapb.ShardStatus {
 	all := make(map[shard.ID]*ostrakapb.ShardStatus, len(m.Shards()))
 	for _, described := range m.Shards() {
-		st := &ostrakapb.ShardStatus{Id: uint32(described.ID), Slots: uint32(described.Slots()), Preferred: string(described.Preferred)}
+		st := &ostrakapb.ShardStatus{Id: uint32(described.ID), Slots: uint32(described.Slots()),
+			Preferred: string(described.Preferred)}
 		for _, r := range described.Ranges {
 			st.Ranges = append(st.Ranges, r.String())
 		}
@@ -158,11 +163,11 @@ func describeShards(m *shard.Map) map[shard.ID]*ostrakapb.ShardStatus {
 	return all
 }
 
-// summarize draws a shard's figures from its replicas: the leader is the one of the newest term, keys and bytes
-// are the leader's or, while none leads, those of the replica that has applied most. Who lacks much of what that one has is catching up,
-// as after a restart.
+// summarize derives a shard's figures from its replicas. The leader is the one with the newest term. Keys and bytes are
+// the leader's or, without one, those of the replica that has applied most. A replica far behind that is catching up.
 func summarize(st *ostrakapb.ShardStatus) {
-	slices.SortFunc(st.Replicas, func(a, b *ostrakapb.ReplicaStatus) int { return cmp.Compare(a.GetReplica(), b.GetReplica()) })
+	slices.SortFunc(st.Replicas,
+		func(a, b *ostrakapb.ReplicaStatus) int { return cmp.Compare(a.GetReplica(), b.GetReplica()) })
 	var leader, newest *ostrakapb.ReplicaStatus
 	for _, r := range st.Replicas {
 		st.Term = max(st.Term, r.GetTerm())
@@ -184,7 +189,7 @@ func summarize(st *ostrakapb.ShardStatus) {
 	st.Keys, st.Bytes = newest.GetKeys(), newest.GetBytes()
 }
 
-// nodeOf is a node's own account, or what the map says of one that gave none.
+// nodeOf returns a node's own status, or what the map says of a node that did not answer.
 func nodeOf(part *ostrakapb.StatusResponse, described shard.Node) *ostrakapb.NodeStatus {
 	if part == nil {
 		return &ostrakapb.NodeStatus{Id: string(described.ID), Address: described.Address, Zone: described.Zone,

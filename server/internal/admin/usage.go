@@ -15,11 +15,10 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// usageKeysMax bounds the keys that are told.
+// usageKeysMax bounds the hottest and the largest keys of an answer.
 const usageKeysMax = 128
 
-// Usage implements ostrakapb.AdminServer. What the whole cluster says is merged from every node's part: what shards hold and what is written
-// from their leaders, what is read from all replicas.
+// Usage implements ostrakapb.AdminServer. Sizes and writes come from the shards' leaders, reads from all replicas.
 func (s *Service) Usage(ctx context.Context, r *ostrakapb.UsageRequest) (*ostrakapb.UsageResponse, error) {
 	m := s.node.Map()
 	if m == nil {
@@ -33,9 +32,10 @@ func (s *Service) Usage(ctx context.Context, r *ostrakapb.UsageRequest) (*ostrak
 	if r.GetLocal() {
 		return local(), nil
 	}
-	parts := control.AskEach(ctx, s.node, m, local, func(ctx context.Context, conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.UsageResponse, error) {
-		return ostrakapb.NewAdminClient(conn).Usage(ctx, request)
-	})
+	parts := control.AskEach(ctx, s.node, m, local,
+		func(ctx context.Context, conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.UsageResponse, error) {
+			return ostrakapb.NewAdminClient(conn).Usage(ctx, request)
+		})
 	answer := mergeUsage(parts, int(request.Keys))
 	for i, described := range m.Nodes() {
 		if parts[i] == nil {
@@ -67,14 +67,16 @@ func addShardUse(answer *ostrakapb.UsageResponse, u *raftfsm.ShardUse) {
 	for _, s := range u.Slots {
 		told := &ostrakapb.SlotUsage{Shard: uint32(u.Shard), Slot: uint32(s.Slot), ReadsPerSecond: rate(s.Reads)}
 		if u.Leads {
-			told.Keys, told.Bytes, told.Expiring, told.WritesPerSecond = s.Stats.Keys, s.Stats.Bytes, s.Stats.Expiring, rate(s.Writes)
+			told.Keys, told.Bytes, told.Expiring = s.Stats.Keys, s.Stats.Bytes, s.Stats.Expiring
+			told.WritesPerSecond = rate(s.Writes)
 		}
 		if told.Keys > 0 || told.ReadsPerSecond > 0 || told.WritesPerSecond > 0 {
 			answer.Slots = append(answer.Slots, told)
 		}
 	}
 	for _, h := range u.Hottest {
-		told := &ostrakapb.HotKey{Shard: uint32(u.Shard), Slot: uint32(h.Slot), Key: h.Key, ReadsPerSecond: rate(h.Reads), ErrorPerSecond: rate(h.Error)}
+		told := &ostrakapb.HotKey{Shard: uint32(u.Shard), Slot: uint32(h.Slot), Key: h.Key,
+			ReadsPerSecond: rate(h.Reads), ErrorPerSecond: rate(h.Error)}
 		if u.Leads {
 			told.WritesPerSecond = rate(h.Writes)
 		}
@@ -86,7 +88,8 @@ func addShardUse(answer *ostrakapb.UsageResponse, u *raftfsm.ShardUse) {
 		return
 	}
 	for _, l := range u.Largest {
-		answer.Largest = append(answer.Largest, &ostrakapb.LargeKey{Shard: uint32(u.Shard), Slot: uint32(l.Slot), Key: l.Key, Bytes: l.Bytes})
+		answer.Largest = append(answer.Largest,
+			&ostrakapb.LargeKey{Shard: uint32(u.Shard), Slot: uint32(l.Slot), Key: l.Key, Bytes: l.Bytes})
 	}
 }
 
@@ -99,7 +102,8 @@ func mergeUsage(parts []*ostrakapb.UsageResponse, keys int) *ostrakapb.UsageResp
 		for _, s := range part.GetSlots() {
 			if sum := slots[s.GetSlot()]; sum != nil {
 				sum.Keys, sum.Bytes, sum.Expiring = sum.Keys+s.Keys, sum.Bytes+s.Bytes, sum.Expiring+s.Expiring
-				sum.ReadsPerSecond, sum.WritesPerSecond = sum.ReadsPerSecond+s.ReadsPerSecond, sum.WritesPerSecond+s.WritesPerSecond
+				sum.ReadsPerSecond += s.ReadsPerSecond
+				sum.WritesPerSecond += s.WritesPerSecond
 				continue
 			}
 			slots[s.GetSlot()] = s
@@ -107,7 +111,8 @@ func mergeUsage(parts []*ostrakapb.UsageResponse, keys int) *ostrakapb.UsageResp
 		}
 		for _, h := range part.GetHottest() {
 			if sum := hot[string(h.GetKey())]; sum != nil {
-				sum.ReadsPerSecond, sum.WritesPerSecond = sum.ReadsPerSecond+h.ReadsPerSecond, sum.WritesPerSecond+h.WritesPerSecond
+				sum.ReadsPerSecond += h.ReadsPerSecond
+				sum.WritesPerSecond += h.WritesPerSecond
 				sum.ErrorPerSecond += h.ErrorPerSecond
 				continue
 			}
@@ -118,7 +123,8 @@ func mergeUsage(parts []*ostrakapb.UsageResponse, keys int) *ostrakapb.UsageResp
 	}
 	slices.SortFunc(answer.Slots, func(a, b *ostrakapb.SlotUsage) int { return cmp.Compare(a.Slot, b.Slot) })
 	slices.SortFunc(answer.Hottest, func(a, b *ostrakapb.HotKey) int {
-		return cmp.Or(cmp.Compare(b.ReadsPerSecond+b.WritesPerSecond, a.ReadsPerSecond+a.WritesPerSecond), slices.Compare(a.Key, b.Key))
+		return cmp.Or(cmp.Compare(b.ReadsPerSecond+b.WritesPerSecond, a.ReadsPerSecond+a.WritesPerSecond),
+			slices.Compare(a.Key, b.Key))
 	})
 	slices.SortFunc(answer.Largest, func(a, b *ostrakapb.LargeKey) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), slices.Compare(a.Key, b.Key))

@@ -9,25 +9,24 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// incarnationLeapMax bounds how far ahead of what is known a node may say that it is in its starts. Incarnations count
-// starts of a process, so an honest node comes nowhere near. Nodes don't prove yet who they are, so that whoever
-// reaches the port can claim to be one of them: the bound doesn't prevent that, but it keeps one message from setting
-// an incarnation that the true node could never outgrow.
+// incarnationLeapMax bounds how far a claimed incarnation may be ahead of the known one. Nodes are not authenticated,
+// so anyone who reaches the port can claim to be one. The bound does not prevent that, but it keeps one message from
+// setting an incarnation that the real node could never exceed.
 const incarnationLeapMax = 1 << 20
 
-// ErrIncarnationLeap: a node claims more starts than it can have made.
+// ErrIncarnationLeap means that a node claims more starts than it can have made.
 var ErrIncarnationLeap = errors.New("implausible incarnation")
 
-// addressBook is where this node believes the others listen. It learns from the map and from every handshake;
-// of two addresses of a node the one of its later start is true.
+// addressBook is where this node believes the others listen. It learns from the map and from every handshake. Of two
+// addresses of a node, the one with the higher incarnation wins.
 type addressBook struct {
 	self shard.NodeID
 	// changed is called, without mu, after an address changed. It must not block: handshakes wait for it.
 	changed func()
 
 	mu sync.RWMutex
-	// members are the nodes that may be in the book: those of the plan and of every map seen. They only grow, for
-	// while a log is replayed the map goes through its earlier states.
+	// members are the nodes of the plan and of every map seen. The set only grows, because replaying a log takes the
+	// map through its earlier states.
 	members map[shard.NodeID]bool
 	entries map[shard.NodeID]identity.Location
 	// claimed is the latest start of this node that others know of.
@@ -36,7 +35,8 @@ type addressBook struct {
 
 // newAddressBook begins with what the node last knew.
 func newAddressBook(self shard.NodeID, known map[shard.NodeID]identity.Location, changed func()) *addressBook {
-	b := &addressBook{self: self, changed: changed, members: make(map[shard.NodeID]bool), entries: make(map[shard.NodeID]identity.Location)}
+	b := &addressBook{self: self, changed: changed, members: make(map[shard.NodeID]bool),
+		entries: make(map[shard.NodeID]identity.Location)}
 	for id, e := range known {
 		b.members[id], b.entries[id] = true, e
 	}
@@ -74,7 +74,7 @@ func (b *addressBook) learn(node shard.NodeID, address string, incarnation uint6
 	}
 }
 
-// plausible tells whether a node last known from one start may be in another now.
+// plausible reports whether a node with a known incarnation can have the claimed one now.
 func plausible(claimed, known uint64) bool {
 	return claimed <= known || claimed-known <= incarnationLeapMax
 }
@@ -101,7 +101,8 @@ func (b *addressBook) learnMap(m *shard.Map) {
 // claimLocked keeps a start of this node that this process has not made.
 func (b *addressBook) claimLocked(e identity.Location) {
 	own := b.entries[b.self]
-	if e != own && e.Incarnation >= max(own.Incarnation, b.claimed.Incarnation) && plausible(e.Incarnation, own.Incarnation) {
+	if e != own && e.Incarnation >= max(own.Incarnation, b.claimed.Incarnation) &&
+		plausible(e.Incarnation, own.Incarnation) {
 		b.claimed = e
 	}
 }
@@ -114,7 +115,7 @@ func (b *addressBook) rival() (identity.Location, bool) {
 	return b.claimed, b.claimed != own && b.claimed.Incarnation >= own.Incarnation
 }
 
-// putLocked enters news, and tells whether the address is another than before.
+// putLocked records an entry, and reports whether the address changed.
 func (b *addressBook) putLocked(node shard.NodeID, address string, incarnation uint64) (moved bool) {
 	moved = b.entries[node].Address != address
 	b.entries[node] = identity.Location{Address: address, Incarnation: incarnation}
@@ -147,8 +148,7 @@ func (b *addressBook) snapshot() map[shard.NodeID]identity.Location {
 	return maps.Clone(b.entries)
 }
 
-// keepBook is the goroutine that saves the address book, so that a restarted node finds the others. It ends with the
-// node's life, after a last save.
+// keepBook is the goroutine that saves the address book, so that a restarted node finds its peers.
 func (n *Node) keepBook() {
 	for {
 		select {
@@ -167,6 +167,6 @@ func (n *Node) saveBook() {
 		return
 	}
 	if err := n.identity.Update(func(id *identity.Record) error { id.Book = newest; return nil }); err != nil {
-		n.cfg.Logger.Error("addresses not saved", "error", err)
+		n.cfg.Logger.Error("cannot save peer addresses", "error", err)
 	}
 }

@@ -35,7 +35,8 @@ func TestAddressBook(t *testing.T) {
 		"a longer address":         {"n2", strings.Repeat("b", identity.AddressBytesMax-1) + ":1", start + 1, false},
 	} {
 		changes := 0
-		b := newAddressBook("n1", map[shard.NodeID]identity.Location{"n2": {Address: "a:2", Incarnation: start}}, func() { changes++ })
+		b := newAddressBook("n1", map[shard.NodeID]identity.Location{"n2": {Address: "a:2", Incarnation: start}},
+			func() { changes++ })
 		b.setSelf("a:1", 1)
 		changes = 0
 		b.learn(c.node, c.address, c.incarnation)
@@ -52,14 +53,16 @@ func TestAddressBook(t *testing.T) {
 // TestAddressBookAndMap: a map makes members, and moves them where it knows of a later start; never this node.
 func TestAddressBookAndMap(t *testing.T) {
 	changes := 0
-	b := newAddressBook("n1", map[shard.NodeID]identity.Location{"n2": {Address: "later:1", Incarnation: 4}, "n0": {Address: "old:1", Incarnation: 1}},
+	b := newAddressBook("n1", map[shard.NodeID]identity.Location{"n2": {Address: "later:1", Incarnation: 4},
+		"n0": {Address: "old:1", Incarnation: 1}},
 		func() { changes++ })
 	b.setSelf("here:1", 1)
 	if b.isMember("n3") {
 		t.Error("n3 is a member without a map")
 	}
 	b.learnMap(testMap(t)) // n1 in start 7, n2 in start 3, n3 in start 0
-	for id, want := range map[shard.NodeID]string{"n0": "old:1", "n1": "here:1", "n2": "later:1", "n3": "n3.test:7400"} {
+	for id, want := range map[shard.NodeID]string{"n0": "old:1", "n1": "here:1", "n2": "later:1",
+		"n3": "n3.test:7400"} {
 		if got, _ := b.address(id); got != want || !b.isMember(id) {
 			t.Errorf("%s at %q, want %q; member: %v", id, got, want, b.isMember(id))
 		}

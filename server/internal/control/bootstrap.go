@@ -20,12 +20,12 @@ import (
 
 // Errors of bootstrap.
 var (
-	// ErrAlreadyMember: a named node belongs to a cluster, or to another plan.
+	// ErrAlreadyMember means that a named node belongs to a cluster, or to another plan.
 	ErrAlreadyMember = errors.New("already belongs to a cluster")
-	// ErrBootstrapRequest: the request contradicts itself.
-	ErrBootstrapRequest = errors.New("bootstrap request refused")
-	// ErrNodeUnreachable: a named node did not answer; nothing was changed that a repeated bootstrap won't finish.
-	ErrNodeUnreachable = errors.New("a named node can't be reached")
+	// ErrBootstrapRequest means that the request is invalid.
+	ErrBootstrapRequest = errors.New("invalid bootstrap request")
+	// ErrNodeUnreachable means that a named node did not answer. The same request may be sent again.
+	ErrNodeUnreachable = errors.New("node unreachable")
 )
 
 const (
@@ -33,9 +33,8 @@ const (
 	DefaultReplicas = 3
 )
 
-// DefaultShards is how many shards a cluster is cut into unless told otherwise: as few as give every node equally many
-// replicas, since each shard more divides the writes that share a round and a sync (docs/decisions/0004-default-shards.md has
-// the measurement). Three replicas on 3 nodes make it 1, on 5 nodes 5, on 6 nodes 2.
+// DefaultShards is the fewest shards that give every node equally many replicas, since more shards mean smaller batches
+// (measured in docs/decisions/0004-default-shards.md). With three replicas that is 1 for 3 nodes, 5 for 5, and 2 for 6.
 func DefaultShards(nodes, replicas int) int {
 	return min(nodes/greatestCommonDivisor(nodes, replicas), shardsMax)
 }
@@ -49,18 +48,17 @@ func greatestCommonDivisor(a, b int) int {
 
 // Bootstrap makes one cluster of the named blank nodes, of which this must be one:
 //
-//	hello every node ─► all blank: draw up a plan ─┬► pass 1: every node keeps the plan ─► pass 2: every node starts
-//	                 ├► some hold a plan for the   │                                            │
-//	                 │  same request: go on with it┘                            wait for a meta leader
-//	                 ├► some are members already, others blank: refuse, their data is gone
+//	greet every node ─► all blank: make a plan ────┬► pass 1: all store the plan ─► pass 2: all start
+//	                 ├► some have a plan for the   │                                        │
+//	                 │  same request: continue ────┘                             wait for a meta leader
+//	                 ├► some are members, others blank: refuse, their data is gone
 //	                 └► anything else: refuse, nothing changed
 //
-// Each step may be repeated, and the plan is on disk at the first node that adopted it, so a bootstrap that
-// was cut off is finished by running it again.
+// Each step is idempotent, and the plan is durable on the first node that adopts it, so an interrupted bootstrap is
+// finished by running it again.
 //
-// Why two passes: nothing runs anywhere before every node holds the plan. So a node that is blank where others run has
-// lost what it held, perhaps votes and acknowledged writes. Under its old replica ids it would be believed to have
-// them still; with one more like it a majority could forget what was promised.
+// There are two passes so that nothing runs before every node has the plan. A node that is blank while others run has
+// therefore lost data, perhaps votes and acknowledged writes, and must not return under its old replica IDs.
 func (n *Node) Bootstrap(ctx context.Context, req *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapResponse, error) {
 	req, err := n.checkBootstrap(req)
 	if err != nil {
@@ -83,7 +81,7 @@ func (n *Node) Bootstrap(ctx context.Context, req *ostrakapb.BootstrapRequest) (
 	for _, start := range passes {
 		for _, spec := range req.GetNodes() {
 			if err := n.adoptOn(ctx, spec, plan, start); err != nil {
-				return nil, fmt.Errorf("node %s at %s did not adopt the plan; run the same command again to go on: %w",
+				return nil, fmt.Errorf("node %s at %s did not adopt the plan; run the same command again: %w",
 					spec.GetId(), spec.GetAddress(), err)
 			}
 		}
@@ -91,8 +89,9 @@ func (n *Node) Bootstrap(ctx context.Context, req *ostrakapb.BootstrapRequest) (
 	if err := n.awaitState(ctx); err != nil {
 		return nil, err
 	}
-	return &ostrakapb.BootstrapResponse{ClusterId: plan.GetClusterId(), Shards: req.GetShards(), Replicas: req.GetReplicas(),
-		Already: already, Warnings: addressWarnings(req, found)}, nil
+	return &ostrakapb.BootstrapResponse{ClusterId: plan.GetClusterId(), Shards: req.GetShards(),
+		Replicas: req.GetReplicas(),
+		Already:  already, Warnings: addressWarnings(req, found)}, nil
 }
 
 // addressWarnings names the nodes whose own address is not the one in the request, and says which is used.
@@ -116,8 +115,8 @@ func addressWarnings(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloRe
 // answerTimeMax is the most that leaveTimeToAnswer sets aside.
 const answerTimeMax = 2 * time.Second
 
-// leaveTimeToAnswer ends a call's work while a quarter of its time is left. A named node that hangs takes all the time that
-// it is given, and a caller whose own time is up by then would never be told which node it was.
+// leaveTimeToAnswer ends a call's work while a quarter of its time is left. Otherwise a node that hangs would use up
+// the deadline, and the caller would never learn which node it was.
 func leaveTimeToAnswer(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -137,7 +136,7 @@ func (n *Node) checkBootstrap(in *ostrakapb.BootstrapRequest) (*ostrakapb.Bootst
 	case n == 0:
 		return refuse("no nodes are named")
 	case n > nodesMax: // each is asked, at once
-		return refuse("%d nodes; at most %d are possible", n, nodesMax)
+		return refuse("%d nodes, the limit is %d", n, nodesMax)
 	}
 	if req.Replicas == 0 {
 		req.Replicas = uint32(min(DefaultReplicas, len(req.GetNodes())))
@@ -166,11 +165,11 @@ func (n *Node) checkBootstrap(in *ostrakapb.BootstrapRequest) (*ostrakapb.Bootst
 	}
 	switch {
 	case !named:
-		return refuse("node %s, which was asked, is not among the named: send it to one of them", n.cfg.ID)
+		return refuse("node %s received the request but is not in it: send it to one of the named nodes", n.cfg.ID)
 	case req.GetShards() > shardsMax:
-		return refuse("%d shards; 1 to %d are possible", req.GetShards(), shardsMax)
+		return refuse("%d shards, want 1 to %d", req.GetShards(), shardsMax)
 	case req.GetReplicas() > replicasMax:
-		return refuse("%d replicas; 1 to %d are possible", req.GetReplicas(), replicasMax)
+		return refuse("%d replicas, want 1 to %d", req.GetReplicas(), replicasMax)
 	case int(req.GetReplicas()) > len(req.GetNodes()):
 		return refuse("%d replicas need as many nodes, %d are named", req.GetReplicas(), len(req.GetNodes()))
 	}
@@ -180,8 +179,8 @@ func (n *Node) checkBootstrap(in *ostrakapb.BootstrapRequest) (*ostrakapb.Bootst
 // helloTimeout bounds the wait for one named node.
 const helloTimeout = 5 * time.Second
 
-// greetNamed says hello to all named nodes at once and returns their answers in the request's order, or an error that names
-// every node that is away.
+// greetNamed greets all named nodes at once. It returns their answers in the request's order, or an error that names
+// every unreachable node.
 func (n *Node) greetNamed(ctx context.Context, req *ostrakapb.BootstrapRequest) ([]*ostrakapb.HelloResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
@@ -211,10 +210,12 @@ func (n *Node) helloSelf(ctx context.Context, spec *ostrakapb.NodeSpec) *ostraka
 func (n *Node) helloNamed(ctx context.Context, spec *ostrakapb.NodeSpec) (*ostrakapb.HelloResponse, error) {
 	answer, err := n.hello(ctx, spec.GetAddress(), "")
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s at %s: is its server running? %w", ErrNodeUnreachable, spec.GetId(), spec.GetAddress(), err)
+		return nil, fmt.Errorf("%w: %s at %s: is its server running? %w", ErrNodeUnreachable, spec.GetId(),
+			spec.GetAddress(), err)
 	}
 	if got := answer.GetSelf().GetNodeId(); got != spec.GetId() {
-		return nil, fmt.Errorf("%w: at %s answers node %s, not %s", ErrBootstrapRequest, spec.GetAddress(), got, spec.GetId())
+		return nil, fmt.Errorf("%w: the node at %s is %s, not %s", ErrBootstrapRequest, spec.GetAddress(), got,
+			spec.GetId())
 	}
 	return answer, nil
 }
@@ -231,23 +232,24 @@ func (n *Node) adoptOn(ctx context.Context, spec *ostrakapb.NodeSpec, plan *ostr
 	})
 }
 
-// adopt takes this node through one pass: without start a blank node keeps the plan, with it an adopting one becomes
-// a member. A node that has passed that step already says so.
+// adopt takes this node through one pass. Without start a blank node stores the plan; with it an adopting node becomes
+// a member. already means that the node was past that step.
 func (n *Node) adopt(plan *ostrakapb.BootstrapPlan, start bool) (already bool, err error) {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
 	current := n.identity.Load()
 	switch {
 	case current.Phase == identity.Blank && start:
-		return false, fmt.Errorf("%w: node %s is blank, and so has nothing to start", ErrBootstrapRequest, n.cfg.ID)
+		return false, fmt.Errorf("%w: node %s is blank and has no plan to start", ErrBootstrapRequest, n.cfg.ID)
 	case current.Phase == identity.Blank:
 		if err := n.keepPlan(plan); err != nil {
 			return false, err
 		}
 	case current.ClusterID != plan.GetClusterId():
-		return false, fmt.Errorf("%w: node %s is of cluster %s", ErrAlreadyMember, n.cfg.ID, current.ClusterID)
+		return false, fmt.Errorf("%w: node %s is in cluster %s", ErrAlreadyMember, n.cfg.ID, current.ClusterID)
 	case !proto.Equal(current.Plan(), plan):
-		return false, fmt.Errorf("%w: node %s holds another plan of cluster %s", ErrBootstrapRequest, n.cfg.ID, current.ClusterID)
+		return false, fmt.Errorf("%w: node %s has another plan for cluster %s", ErrBootstrapRequest, n.cfg.ID,
+			current.ClusterID)
 	}
 	stored := n.identity.Load()
 	switch {
@@ -279,7 +281,7 @@ func (n *Node) keepPlan(plan *ostrakapb.BootstrapPlan) error {
 	return n.meetPlanned(n.identity.Load().Plan())
 }
 
-// meetPlanned lets the address book take the nodes of a plan for members.
+// meetPlanned adds the nodes of a plan to the address book.
 func (n *Node) meetPlanned(plan *ostrakapb.BootstrapPlan) error {
 	m, err := ostrakapb.DecodeMap(plan.GetMap())
 	if err != nil {
@@ -291,16 +293,17 @@ func (n *Node) meetPlanned(plan *ostrakapb.BootstrapPlan) error {
 
 // awaitState waits until the new cluster's state is known here, which takes an election.
 func (n *Node) awaitState(ctx context.Context) error {
-	beat := time.NewTicker(10 * time.Millisecond)
-	defer beat.Stop()
+	interval := time.NewTicker(10 * time.Millisecond)
+	defer interval.Stop()
 	for {
 		if part := n.membership.Load(); part != nil && part.state() != nil {
 			return nil
 		}
 		select {
-		case <-beat.C:
+		case <-interval.C:
 		case <-ctx.Done():
-			return fmt.Errorf("the nodes have adopted the plan, but the meta group has elected no leader yet: %w", ctx.Err())
+			return fmt.Errorf("the nodes have adopted the plan, but the meta group has elected no leader yet: %w",
+				ctx.Err())
 		}
 	}
 }

@@ -48,7 +48,8 @@ func TestBootstrapNamesWhoIsAway(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // less than helloTimeout
 	defer cancel()
 	_, err := nodes[0].node.Bootstrap(ctx, req)
-	if !errors.Is(err, ErrNodeUnreachable) || !strings.Contains(err.Error(), "n3 at") || !strings.Contains(err.Error(), "n4 at") ||
+	if !errors.Is(err, ErrNodeUnreachable) || !strings.Contains(err.Error(), "n3 at") ||
+		!strings.Contains(err.Error(), "n4 at") ||
 		strings.Contains(err.Error(), "n2 at") {
 		t.Errorf("%v", err)
 	}
@@ -67,7 +68,8 @@ func TestBootstrapNamesWhoIsAway(t *testing.T) {
 	}
 }
 
-// TestBootstrappedBeforeItResumes: a node takes calls a moment before it looks where its last life left off. By then it may be a member.
+// TestBootstrappedBeforeItResumes: a node takes calls a moment before it looks where its last life left off. By then it
+// may be a member.
 func TestBootstrappedBeforeItResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -129,7 +131,8 @@ func TestBootstrapOfTooManyNodes(t *testing.T) {
 		n := New(Config{ID: "n1"})
 		req := new(ostrakapb.BootstrapRequest)
 		for i := range nodesMax + 1 {
-			req.Nodes = append(req.Nodes, &ostrakapb.NodeSpec{Id: fmt.Sprint("n", i), Address: fmt.Sprintf("host%d:7400", i)})
+			req.Nodes = append(req.Nodes,
+				&ostrakapb.NodeSpec{Id: fmt.Sprint("n", i), Address: fmt.Sprintf("host%d:7400", i)})
 		}
 		if _, err := n.Bootstrap(t.Context(), req); !errors.Is(err, ErrBootstrapRequest) {
 			t.Errorf("%d nodes: %v", len(req.Nodes), err)

@@ -25,8 +25,9 @@ func (n *Node) setAddress(bound net.Addr) error {
 		configured = net.JoinHostPort(host, port)
 	}
 	n.configured = configured
-	// Earlier builds advertised the bound IP. If the cluster was made with that, it may not be able to resolve the name.
-	if id := n.identity.Load(); id.Joined == nil && configured != bound.String() && id.PlannedAddress() == bound.String() {
+	// Earlier builds advertised the bound IP. A cluster that was made with it may be unable to resolve the name.
+	if id := n.identity.Load(); id.Joined == nil && configured != bound.String() &&
+		id.PlannedAddress() == bound.String() {
 		if err := n.identity.Update(func(id *identity.Record) error { id.Join(configured); return nil }); err != nil {
 			return err
 		}
@@ -50,29 +51,28 @@ func (n *Node) handshake(target shard.NodeID) *ostrakapb.Handshake {
 		Address: n.advertisedAddress(), Incarnation: n.Incarnation(), TargetNodeId: string(target)}
 }
 
-// discover goes on as long as the node lives: it says hello to the seeds and to every node it can't hear, and
-// tells the meta group where this node listens, until both need it no more. Whom it finds without data, the leader of the
-// meta group takes back.
+// discover is the goroutine that keeps the node and its peers able to find each other. It records the node's address in
+// the map, greets peers while one is not connected, and on the meta leader readmits those that lost their data.
 func (n *Node) discover() {
-	const beat = time.Second
+	const interval = time.Second
 	for {
 		if m := n.membership.Load(); m != nil {
 			n.announce(m)
-			if !n.hearsAll() {
+			if !n.connectedToAll() {
 				n.greetAll()
 			}
 			n.reclaimIdentity()
-			n.takeBackAll(m)
+			n.readmitAll(m)
 		} else if len(n.cfg.Peers) > 0 && n.identity.Load().Phase == identity.Blank {
 			n.seekCluster()
 		}
-		if !n.pause(beat + time.Duration(rand.Int64N(int64(beat/4)))) {
+		if !n.pause(interval + time.Duration(rand.Int64N(int64(interval/4)))) {
 			return
 		}
 	}
 }
 
-// pause lets time pass; false: the node's life ended meanwhile.
+// pause sleeps, and returns false if the node was closed meanwhile.
 func (n *Node) pause(d time.Duration) bool {
 	over := time.NewTimer(d)
 	defer over.Stop()
@@ -84,7 +84,7 @@ func (n *Node) pause(d time.Duration) bool {
 	}
 }
 
-func (n *Node) hearsAll() bool {
+func (n *Node) connectedToAll() bool {
 	peers := n.transport.Stats()
 	for _, other := range n.Map().Nodes() {
 		if other.ID != n.NodeID() && !peers[other.ID].Connected {
@@ -94,7 +94,7 @@ func (n *Node) hearsAll() bool {
 	return true
 }
 
-// greetAll says hello to every seed and every address in the book, side by side: after all addresses have changed, nobody answers at most of them.
+// greetAll greets every seed and every known address at once: after all addresses have changed, most don't answer.
 func (n *Node) greetAll() {
 	known := n.book.snapshot()
 	targets := make(map[string]bool)
@@ -113,7 +113,7 @@ func (n *Node) greetAll() {
 	for address := range targets {
 		greeting.Go(func() {
 			if _, err := n.hello(ctx, address, ""); err != nil {
-				n.cfg.Logger.Debug("no answer to hello", "address", address, "error", err)
+				n.cfg.Logger.Debug("peer did not answer", "address", address, "error", err)
 			}
 		})
 	}
@@ -139,7 +139,8 @@ func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (
 	return answer, nil
 }
 
-func (n *Node) sendHello(ctx context.Context, address string, from *ostrakapb.Handshake) (answer *ostrakapb.HelloResponse, err error) {
+func (n *Node) sendHello(ctx context.Context, address string,
+	from *ostrakapb.Handshake) (answer *ostrakapb.HelloResponse, err error) {
 	err = n.withConn(address, func(conn *grpc.ClientConn) (err error) {
 		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, from)
 		return err
@@ -147,7 +148,7 @@ func (n *Node) sendHello(ctx context.Context, address string, from *ostrakapb.Ha
 	return answer, err
 }
 
-// withConn lends a connection of its own to an address whose node may not be known.
+// withConn runs use with a temporary connection to an address.
 func (n *Node) withConn(address string, use func(*grpc.ClientConn) error) error {
 	conn, err := ostrakapb.Dial(address, n.cfg.Dial)
 	if err != nil {
@@ -176,7 +177,8 @@ func (n *Node) announce(part *membership) {
 }
 
 // recordAddress has the meta group's leader put a node's address into the map.
-func (n *Node) recordAddress(ctx context.Context, via route, of *ostrakapb.Handshake) (*ostrakapb.AnnounceResponse, error) {
+func (n *Node) recordAddress(ctx context.Context, via route,
+	of *ostrakapb.Handshake) (*ostrakapb.AnnounceResponse, error) {
 	return onMetaLeader(ctx, n, via,
 		func(_ *membership, meta *raftfsm.Meta) (*ostrakapb.AnnounceResponse, error) {
 			epoch, err := meta.SetNode(ctx, shard.NodeID(of.GetNodeId()), of.GetAddress(), of.GetIncarnation())

@@ -56,7 +56,8 @@ func (n *Node) refuseDuplicate(ctx context.Context) error {
 
 // noteDuplicate logs a greeting that another process sent under this node's id.
 func (n *Node) noteDuplicate(from *ostrakapb.Handshake) {
-	if from.GetNodeId() != string(n.cfg.ID) || from.GetIncarnation() == n.Incarnation() && from.GetAddress() == n.advertisedAddress() {
+	if from.GetNodeId() != string(n.cfg.ID) || from.GetIncarnation() == n.Incarnation() &&
+		from.GetAddress() == n.advertisedAddress() {
 		return
 	}
 	if identity.CheckAddress("address", from.GetAddress()) != nil {
@@ -88,20 +89,22 @@ func (n *Node) reclaimIdentity() {
 	if rival.Address != self {
 		if other, found := n.probeDuplicate(n.ctx, rival.Address); found && other.GetAddress() != self {
 			if n.duplicate.Swap(&rival.Address) == nil {
-				n.cfg.Logger.Error("a second process runs with a copy of this node's data directory, and the cluster uses "+
-					"that one: stop one of the two", "its_address", rival.Address)
+				n.cfg.Logger.Error("a second process runs with a copy of this node's data directory, "+
+					"and the cluster uses that one: stop one of the two", "its_address", rival.Address)
 			}
 			return
 		}
 	}
-	if err := n.identity.Update(func(id *identity.Record) error { id.Incarnation = rival.Incarnation + 1; return nil }); err != nil {
+	err := n.identity.Update(func(id *identity.Record) error { id.Incarnation = rival.Incarnation + 1; return nil })
+	if err != nil {
 		n.cfg.Logger.Error("cannot save the node's incarnation", "error", err)
 		return
 	}
 	n.book.setSelf(self, n.Incarnation())
 	n.duplicate.Store(nil)
 	n.cfg.Logger.Warn("a second process ran with a copy of this node's data directory; rejoining the cluster. If it "+
-		"acknowledged writes that are missing here, rebuild this node's replicas: ostraka cluster replace --node "+string(n.cfg.ID),
+		"acknowledged writes that are missing here, rebuild this node's replicas: "+
+		"ostraka cluster replace --node "+string(n.cfg.ID),
 		"its_address", rival.Address, "its_incarnation", rival.Incarnation)
 	n.greetAll()
 }

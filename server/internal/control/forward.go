@@ -72,7 +72,8 @@ func (n *Node) findMetaLeader(ctx context.Context, part *membership) shard.NodeI
 			continue
 		}
 		asked, cancel := context.WithTimeout(ctx, time.Second)
-		answer, err := client.ClusterState(asked, &ostrakapb.ClusterStateRequest{From: n.handshake(id), KnownEpoch: uint64(part.newestMap().Epoch())})
+		answer, err := client.ClusterState(asked,
+			&ostrakapb.ClusterStateRequest{From: n.handshake(id), KnownEpoch: uint64(part.newestMap().Epoch())})
 		cancel()
 		if leader := shard.NodeID(answer.GetMetaLeader()); err == nil && leader != "" && leader != n.NodeID() {
 			return leader

@@ -123,7 +123,8 @@ type thisBuild struct {
 }
 
 func (b *thisBuild) Status(context.Context, *ostrakapb.StatusRequest) (*ostrakapb.StatusResponse, error) {
-	return &ostrakapb.StatusResponse{Nodes: []*ostrakapb.NodeStatus{{Id: b.id, FormatLevelMax: raftfsm.FormatLevel}}}, nil
+	return &ostrakapb.StatusResponse{Nodes: []*ostrakapb.NodeStatus{{Id: b.id,
+		FormatLevelMax: raftfsm.FormatLevel}}}, nil
 }
 
 func (n *testNode) stop() {
@@ -198,7 +199,8 @@ func mustWrite(t *testing.T, nodes []*testNode) {
 			if !ok {
 				return false
 			}
-			_, err := g.Write(t.Context(), &store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v")}, raftfsm.Session{})
+			_, err := g.Write(t.Context(), &store.Op{Kind: store.OpSet, Key: []byte("k"), Value: []byte("v")},
+				raftfsm.Session{})
 			return err == nil
 		})
 	})
@@ -273,12 +275,14 @@ func allVote(nodes []*testNode) bool {
 func testMap(t testing.TB) *shard.Map {
 	t.Helper()
 	nodes := []shard.Node{{ID: "n1", Address: "n1.test:7400", Zone: "a", Incarnation: 7},
-		{ID: "n2", Address: "n2.test:7400", Zone: "b", Incarnation: 3}, {ID: "n3", Address: "n3.test:7400", State: shard.NodeLeaving}}
+		{ID: "n2", Address: "n2.test:7400", Zone: "b", Incarnation: 3}, {ID: "n3", Address: "n3.test:7400",
+			State: shard.NodeLeaving}}
 	shards := make([]shard.Shard, 4)
 	for i, r := range shard.FreshRanges(len(shards)) {
 		shards[i] = shard.Shard{ID: shard.ID(i + 1), Ranges: []shard.Range{r}, Preferred: "n2"}
 		for j, n := range nodes {
-			shards[i].Replicas = append(shards[i].Replicas, shard.Replica{ID: shard.ReplicaID(3*i + j + 1), Node: n.ID, Voter: j < 2})
+			shards[i].Replicas = append(shards[i].Replicas,
+				shard.Replica{ID: shard.ReplicaID(3*i + j + 1), Node: n.ID, Voter: j < 2})
 		}
 	}
 	m, err := shard.NewMap(5, nodes, shards)

@@ -80,7 +80,8 @@ func TestIdentityCountsOnceSaved(t *testing.T) {
 	if err := n.identity.Update(func(id *identity.Record) error { id.Phase = identity.Member; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if got := stored(t, d); n.Adopting() || got.Phase != identity.Member || got.Plan().GetClusterId() != plan.GetClusterId() {
+	if got := stored(t, d); n.Adopting() || got.Phase != identity.Member ||
+		got.Plan().GetClusterId() != plan.GetClusterId() {
 		t.Errorf("stored: %+v", got)
 	}
 }
@@ -114,13 +115,14 @@ func TestLearningDoesNotWaitForTheDisk(t *testing.T) {
 			done = true
 		}
 	}
-	if got, want := stored(t, d.Mem).Book, n.book.snapshot(); !reflect.DeepEqual(got, want) || got["n3"].Address != "last:1" || got["n2"].Address != "third:1" {
+	if got, want := stored(t, d.Mem).Book, n.book.snapshot(); !reflect.DeepEqual(got, want) ||
+		got["n3"].Address != "last:1" || got["n2"].Address != "third:1" {
 		t.Errorf("saved %v, want %v", got, want)
 	}
 }
 
-// TestGreetingsWaitForNoSilentAddress: all addresses of a cluster have changed, and at most of those that a node knows nothing answers, nor refuses. The
-// one that is right is tried at once.
+// TestGreetingsWaitForNoSilentAddress: all addresses of a cluster have changed, and at most of those that a node knows
+// nothing answers, nor refuses. The one that is right is tried at once.
 func TestGreetingsWaitForNoSilentAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _ := identityNode(t)

@@ -16,14 +16,14 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// membersService is what nodes say to each other about their replicas.
+// membersService answers peers' questions about replicas.
 type membersService struct {
 	ostrakapb.UnimplementedMembersServer
 	node *Node
 }
 
-// asked returns the running part of the cluster that the asking node is of too.
-func (s *membersService) asked(from *ostrakapb.Handshake) (*membership, error) {
+// checkPeer refuses a caller that is not a current member of this node's cluster, and else returns the membership.
+func (s *membersService) checkPeer(from *ostrakapb.Handshake) (*membership, error) {
 	part := s.node.membership.Load()
 	id := shard.NodeID(from.GetNodeId())
 	switch {
@@ -51,8 +51,9 @@ func (s *membersService) Rejoin(ctx context.Context, req *ostrakapb.RejoinReques
 }
 
 // ClusterState implements ostrakapb.MembersServer.
-func (s *membersService) ClusterState(_ context.Context, req *ostrakapb.ClusterStateRequest) (*ostrakapb.ClusterStateResponse, error) {
-	part, err := s.asked(req.GetFrom())
+func (s *membersService) ClusterState(_ context.Context,
+	req *ostrakapb.ClusterStateRequest) (*ostrakapb.ClusterStateResponse, error) {
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
@@ -64,29 +65,33 @@ func (s *membersService) ClusterState(_ context.Context, req *ostrakapb.ClusterS
 }
 
 // Standing implements ostrakapb.MembersServer.
-func (s *membersService) Standing(_ context.Context, req *ostrakapb.StandingRequest) (*ostrakapb.StandingResponse, error) {
-	part, err := s.asked(req.GetFrom())
+func (s *membersService) Standing(_ context.Context,
+	req *ostrakapb.StandingRequest) (*ostrakapb.StandingResponse, error) {
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
 	group, id := shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica())
 	st := part.host.Standing(group, id)
 	lost, ok := part.lostReplica(group)
-	return &ostrakapb.StandingResponse{Running: st.Running, Joining: st.Joining, Leads: st.Leads, Voter: st.Voter, Term: st.Term,
+	return &ostrakapb.StandingResponse{Running: st.Running, Joining: st.Joining, Leads: st.Leads, Voter: st.Voter,
+		Term:         st.Term,
 		AppliedIndex: st.Applied, LastIndex: st.Last, Lost: ok && lost.id == id}, nil
 }
 
 // Membership implements ostrakapb.MembersServer.
-func (s *membersService) Membership(ctx context.Context, req *ostrakapb.StandingRequest) (*ostrakapb.MembershipResponse, error) {
-	part, err := s.asked(req.GetFrom())
+func (s *membersService) Membership(ctx context.Context,
+	req *ostrakapb.StandingRequest) (*ostrakapb.MembershipResponse, error) {
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
 	return membershipIn(ctx, part.host, shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica())), nil
 }
 
-// membershipIn is what this node, if it leads the group, says of a replica.
-func membershipIn(ctx context.Context, host *raftfsm.Host, group shard.ID, id shard.ReplicaID) *ostrakapb.MembershipResponse {
+// membershipIn describes a replica's place in a group, if this node leads the group.
+func membershipIn(ctx context.Context, host *raftfsm.Host, group shard.ID,
+	id shard.ReplicaID) *ostrakapb.MembershipResponse {
 	member, err := host.HasMember(ctx, group, id)
 	if err != nil {
 		return &ostrakapb.MembershipResponse{}
@@ -100,7 +105,7 @@ func membershipIn(ctx context.Context, host *raftfsm.Host, group shard.ID, id sh
 
 // Report implements ostrakapb.MembersServer.
 func (s *membersService) Report(ctx context.Context, req *ostrakapb.ReportRequest) (*ostrakapb.ReportResponse, error) {
-	part, err := s.asked(req.GetFrom())
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
@@ -115,15 +120,17 @@ func (s *membersService) Report(ctx context.Context, req *ostrakapb.ReportReques
 	return &ostrakapb.ReportResponse{Accepted: true}, nil
 }
 
-// hearReport acts, as the meta group's leader, on what happened to a replica.
-func (n *Node) hearReport(ctx context.Context, part *membership, meta *raftfsm.Meta, from shard.NodeID, group shard.ID, id shard.ReplicaID, event ostrakapb.ReplicaEvent) error {
+// handleReport acts on what happened to a replica. It runs on the meta leader.
+func (n *Node) handleReport(ctx context.Context, part *membership, meta *raftfsm.Meta, from shard.NodeID,
+	group shard.ID, id shard.ReplicaID, event ostrakapb.ReplicaEvent) error {
 	switch event {
 	case ostrakapb.ReplicaEvent_REPLICA_EVENT_PROMOTED:
 		return meta.Promoted(ctx, group, id)
 	case ostrakapb.ReplicaEvent_REPLICA_EVENT_LOST:
 		held, ok := part.state().MemberOn(group, from)
 		if !ok || held.Replica != id {
-			return fmt.Errorf("%w: %w: replica %d of shard %d is not on %s", raftfsm.ErrBadMeta, raftfsm.ErrStaleReplica, id, group, from)
+			return fmt.Errorf("%w: %w: replica %d of shard %d is not on %s", raftfsm.ErrBadMeta,
+				raftfsm.ErrStaleReplica, id, group, from)
 		}
 		if err := n.checkLost(ctx, part, from, group, id); err != nil {
 			return err
@@ -134,11 +141,12 @@ func (n *Node) hearReport(ctx context.Context, part *membership, meta *raftfsm.M
 	return fmt.Errorf("%w: event %d", reqerr.ErrUnsupported, event)
 }
 
-// errNotLost: a replica that was reported lost isn't, by its node's own words.
+// errNotLost means that a replica was reported lost, and its node denies that.
 var errNotLost = fmt.Errorf("%w: the replica is not lost", raftfsm.ErrBadMeta)
 
 // checkLost asks a node whether its replica is lost: whoever reaches the port can report it.
-func (n *Node) checkLost(ctx context.Context, part *membership, from shard.NodeID, group shard.ID, id shard.ReplicaID) error {
+func (n *Node) checkLost(ctx context.Context, part *membership, from shard.NodeID, group shard.ID,
+	id shard.ReplicaID) error {
 	if from == n.NodeID() {
 		if lost, ok := part.lostReplica(group); !ok || lost.id != id {
 			return errNotLost
@@ -159,8 +167,9 @@ func (n *Node) checkLost(ctx context.Context, part *membership, from shard.NodeI
 	return nil
 }
 
-// leaderOn is what the leader of a group says of a replica; nil: nobody could be found who leads it.
-func (n *Node) leaderOn(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) *ostrakapb.MembershipResponse {
+// leaderOn asks the leader of a group about a replica. It returns nil if it finds no leader.
+func (n *Node) leaderOn(ctx context.Context, state *raftfsm.ClusterState, group shard.ID,
+	id shard.ReplicaID) *ostrakapb.MembershipResponse {
 	members, _ := state.Members(group)
 	for _, m := range members {
 		if answer, err := n.membershipOf(ctx, m.Node, group, id); err == nil && answer.GetLeads() {
@@ -171,14 +180,16 @@ func (n *Node) leaderOn(ctx context.Context, state *raftfsm.ClusterState, group 
 }
 
 // report tells the meta group's leader what became of a replica.
-func (n *Node) report(ctx context.Context, via route, from shard.NodeID, group shard.ID, id shard.ReplicaID, event ostrakapb.ReplicaEvent) error {
+func (n *Node) report(ctx context.Context, via route, from shard.NodeID, group shard.ID, id shard.ReplicaID,
+	event ostrakapb.ReplicaEvent) error {
 	_, err := onMetaLeader(ctx, n, via,
 		func(part *membership, meta *raftfsm.Meta) (*ostrakapb.ReportResponse, error) {
-			return nil, n.hearReport(ctx, part, meta, from, group, id, event)
+			return nil, n.handleReport(ctx, part, meta, from, group, id, event)
 		},
 		func(conn *grpc.ClientConn, leader shard.NodeID) (*ostrakapb.ReportResponse, error) {
 			answer, err := ostrakapb.NewMembersClient(conn).Report(ctx,
-				&ostrakapb.ReportRequest{From: n.handshake(leader), Group: uint32(group), Replica: uint64(id), Event: event})
+				&ostrakapb.ReportRequest{From: n.handshake(leader), Group: uint32(group), Replica: uint64(id),
+					Event: event})
 			if err == nil && !answer.GetAccepted() {
 				err = fmt.Errorf("%w: %s does not lead the meta group", raftfsm.ErrNotLeader, leader)
 			}
@@ -201,7 +212,8 @@ func (n *Node) standingRequest(to shard.NodeID, group shard.ID, id shard.Replica
 }
 
 // membershipOf asks a node, which may be this one, as the leader of a group.
-func (n *Node) membershipOf(ctx context.Context, at shard.NodeID, group shard.ID, id shard.ReplicaID) (*ostrakapb.MembershipResponse, error) {
+func (n *Node) membershipOf(ctx context.Context, at shard.NodeID, group shard.ID,
+	id shard.ReplicaID) (*ostrakapb.MembershipResponse, error) {
 	asked, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if at == n.NodeID() {
@@ -235,7 +247,7 @@ func (n *Node) clusterStateOf(id shard.NodeID, known uint64) (*raftfsm.ClusterSt
 	return identity.StateOf(answer.GetState())
 }
 
-// clusterView implements raftfsm.Cluster: what the leaders on this node know of the rest of the cluster.
+// clusterView implements raftfsm.Cluster: it tells the leaders on this node about the rest of the cluster.
 type clusterView struct {
 	node *Node
 	part *membership
@@ -257,7 +269,8 @@ func (v *clusterView) Standing(ctx context.Context, group shard.ID, m raftfsm.Me
 	if err != nil {
 		return raftfsm.Standing{}, err
 	}
-	return raftfsm.Standing{Running: st.GetRunning(), Joining: st.GetJoining(), Leads: st.GetLeads(), Voter: st.GetVoter(), Term: st.GetTerm(),
+	return raftfsm.Standing{Running: st.GetRunning(), Joining: st.GetJoining(), Leads: st.GetLeads(),
+		Voter: st.GetVoter(), Term: st.GetTerm(),
 		Applied: st.GetAppliedIndex(), Last: st.GetLastIndex()}, nil
 }
 

@@ -21,8 +21,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// diskStallMax is how long a write to the log may take before the process ends itself. An append's deadline must be
-// longer (raft.md): a leader that gave up earlier would send again what is only slow.
+// diskStallMax is how long a write to the log may take before the process exits. An append's deadline must be longer,
+// or a leader would resend entries that are only slow.
 const (
 	diskStallMax  = 10 * time.Second
 	appendTimeout = diskStallMax + 2*time.Second
@@ -31,16 +31,16 @@ const (
 // handshakeFormat is the version of the messages between nodes.
 const handshakeFormat = 1
 
-// membership is a running part of a cluster.
+// membership is the storage and the replicas of a node that belongs to a cluster.
 type membership struct {
 	clusterID string
 	planned   *shard.Map
-	// plannedLevel is the format level of that time. The cluster's is never lower.
+	// plannedLevel is the plan's format level. The cluster's is never lower.
 	plannedLevel uint32
 	storage      *storage.Node
 	host         *raftfsm.Host
-	// newest is the newest state of the cluster that was known here; nil: none was. Other nodes are asked for it while the node's own replica of the meta
-	// group is not there, or not up to date.
+	// newest is the newest cluster state seen here, or nil. It comes from peers while the node's own meta replica is
+	// missing or behind.
 	newest atomic.Pointer[raftfsm.ClusterState]
 
 	mu sync.Mutex
@@ -61,8 +61,9 @@ func (n *Node) openMembership(plan *ostrakapb.BootstrapPlan) (*membership, error
 	if err != nil {
 		return nil, err
 	}
-	joined := &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(), storage: disks,
-		lost: make(map[shard.ID]lostReplica)}
+	joined := &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(),
+		storage: disks,
+		lost:    make(map[shard.ID]lostReplica)}
 	host := n.cfg.Host
 	host.Node, host.Logger, host.Fatal = n.cfg.ID, n.cfg.Logger, n.cfg.Fatal
 	host.Storage, host.Transport, host.FormatLevel = disks, n.transport, joined.formatLevel
@@ -81,28 +82,30 @@ func (m *membership) formatLevel() uint32 {
 	return m.plannedLevel
 }
 
-// progressBeat is how often a starting node says how far it is.
-const progressBeat = 2 * time.Second
+// progressInterval is how often a starting node says how far it is.
+const progressInterval = 2 * time.Second
 
-// logProgress reports how far the write-ahead log has been read at the start, every few seconds: the node is not serving
-// yet.
+// logProgress returns a function that logs, every few seconds, how much of the write-ahead log has been read.
 func (n *Node) logProgress() func(done, total int64) {
 	began := time.Now()
 	last := began
 	return func(done, total int64) {
-		if now := time.Now(); now.Sub(last) >= progressBeat {
+		if now := time.Now(); now.Sub(last) >= progressInterval {
 			last = now
-			n.cfg.Logger.Info("reading the log", "read_bytes", done, "of_bytes", total, "percent", 100*done/max(total, 1))
+			n.cfg.Logger.Info("reading the log", "read_bytes", done, "of_bytes", total, "percent",
+				100*done/max(total, 1))
 		}
 		if done == total && last != began {
-			n.cfg.Logger.Info("the log is read", "bytes", total, "took", time.Since(began).Round(time.Millisecond))
+			n.cfg.Logger.Info("finished reading the log", "bytes", total, "took",
+				time.Since(began).Round(time.Millisecond))
 		}
 	}
 }
 
 func (m *membership) close() error { return errors.Join(m.host.Close(), m.storage.Close()) }
 
-// prepare writes the first configurations of an adopting node's replicas, and starts nothing. adoption is held.
+// prepare writes the first configurations of an adopting node's replicas, and starts nothing. The caller holds
+// adoption.
 func (n *Node) prepare(plan *ostrakapb.BootstrapPlan) error {
 	part, err := n.openMembership(plan)
 	if err != nil {
@@ -111,7 +114,7 @@ func (n *Node) prepare(plan *ostrakapb.BootstrapPlan) error {
 	return errors.Join(n.bootstrapReplicas(part, plan), part.close())
 }
 
-// join makes this node a running member, from wherever its identity left off. adoption is held.
+// join makes this node a running member. The caller holds adoption.
 func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 	if n.closed {
 		return raftfsm.ErrStopped
@@ -136,7 +139,7 @@ func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 	return nil
 }
 
-// startReplicas starts every replica, after it has noted durably that it is about to.
+// startReplicas makes the node's membership durable, and then starts every replica.
 func (n *Node) startReplicas(part *membership, plan *ostrakapb.BootstrapPlan) error {
 	if _, err := metaReplicaOf(plan, n.NodeID()); err != nil {
 		return err
@@ -153,7 +156,7 @@ func (n *Node) startReplicas(part *membership, plan *ostrakapb.BootstrapPlan) er
 		}
 		delete(held, shard.MetaGroup)
 	}
-	// Reading a snapshot takes a processor.
+	// Loading a snapshot keeps a processor busy.
 	var starts errgroup.Group
 	starts.SetLimit(runtime.GOMAXPROCS(0))
 	var started atomic.Int64
@@ -174,14 +177,14 @@ func (n *Node) startProgress() func(done, total int64) {
 	last.Store(time.Now().UnixNano())
 	return func(done, total int64) {
 		now := time.Now().UnixNano()
-		if before := last.Load(); now-before >= int64(progressBeat) && last.CompareAndSwap(before, now) {
+		if before := last.Load(); now-before >= int64(progressInterval) && last.CompareAndSwap(before, now) {
 			n.cfg.Logger.Info("starting replicas", "started", done, "of", total)
 		}
 	}
 }
 
-// startReplica starts one replica. One that lost what it may have vouched for stays stopped, and is to be replaced: that is
-// no error, for the others of its group go on without it, and this node's other replicas with them.
+// startReplica starts one replica. One that may have lost acknowledged entries stays stopped until it is replaced. That
+// is not an error: its group and the node's other replicas continue without it.
 func (n *Node) startReplica(part *membership, group shard.ID, held identity.Replica) (err error) {
 	settled := func() error {
 		return n.identity.Update(func(id *identity.Record) error {
@@ -193,7 +196,7 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 		})
 	}
 	if held.Fenced != "" {
-		part.setLost(group, &lostReplica{id: held.ID, why: fmt.Errorf("%w: %s", errOdd, held.Fenced)})
+		part.setLost(group, &lostReplica{id: held.ID, why: fmt.Errorf("%w: %s", errDiverged, held.Fenced)})
 		return nil
 	}
 	switch {
@@ -214,7 +217,7 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 		}
 	}
 	if raftfsm.MustBeReplaced(err) {
-		n.cfg.Logger.Error("a replica lost data that it may have vouched for; it stays stopped until it is replaced",
+		n.cfg.Logger.Error("replica may have lost acknowledged entries; it stays stopped until it is replaced",
 			"shard", group, "replica", held.ID, "error", err)
 		part.setLost(group, &lostReplica{id: held.ID, why: err})
 		return nil
@@ -223,8 +226,8 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 	return err
 }
 
-// becomeMember is the step after which this node never writes a first configuration again: a replica without its
-// data must not vote. What prepare wrote is completed first, should that have been cut off.
+// becomeMember is the step after which this node never writes a first configuration again, because a replica without
+// its data must not vote. It first completes prepare, which may have been interrupted.
 func (n *Node) becomeMember(part *membership, plan *ostrakapb.BootstrapPlan) error {
 	if err := n.bootstrapReplicas(part, plan); err != nil {
 		return err

@@ -3,14 +3,13 @@
 // It owns the node's identity, its transport and the host of its replicas, serves what nodes call on each other, and
 // carries out the operations that change the cluster. It knows nothing of keys, clients or listeners.
 //
-//		blank ──pass 1──► adopting ──pass 2──► member ──► draining
-//		  └──────────── rejoin ──────────────────┘
+//	blank ──pass 1──► adopting ──pass 2──► member ──► draining
+//	  └──────────────── rejoin ───────────────┘
 //
-//	  - A blank node belongs to no cluster.
-//	  - An adopting node has the bootstrap plan and its replicas' first configurations on disk. It runs no Raft, even
-//	    after a restart, so an interrupted bootstrap can be repeated.
-//	  - Membership is durable before the first replica starts. From then on no replica of the node is bootstrapped again:
-//	    one that lost its data must not vote under its old ID.
+// A blank node belongs to no cluster. An adopting node has the bootstrap plan and its replicas' first configurations on
+// disk; it runs no Raft, even after a restart, so an interrupted bootstrap can be repeated. Membership is durable
+// before the first replica starts. From then on no replica of the node is bootstrapped again: one that lost its data
+// must not vote under its old ID.
 //
 // A Node has up to four goroutines, which Close joins: keepBook saves addresses, discover finds peers, followMeta
 // reports readiness, and keepReplicas replaces replicas. forward.go is the one way to the meta group's leader.
@@ -186,8 +185,8 @@ func (n *Node) Start() error {
 	return nil
 }
 
-// resume starts the node where its identity left off. One that is adopting stays so: whether every other node holds
-// the plan too, only a bootstrap can tell.
+// resume continues in the phase that node.json records. An adopting node stays so: only a bootstrap can tell whether
+// all other nodes have the plan too.
 func (n *Node) resume() error {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
@@ -198,7 +197,7 @@ func (n *Node) resume() error {
 	n.reportReadiness(false, reqerr.NoMap(n).Error())
 	switch id.Phase {
 	case identity.Blank:
-		n.cfg.Logger.Info("this node belongs to no cluster yet: name it in `ostraka cluster bootstrap --nodes ID=ADDRESS,…`",
+		n.cfg.Logger.Info(reqerr.ErrNotBootstrapped.Error(),
 			"id", n.cfg.ID, "address", n.advertisedAddress())
 		return nil
 	case identity.Adopting:
@@ -214,7 +213,7 @@ func (n *Node) Drain(ctx context.Context) {
 	n.reportReadiness(false, "")
 	if m := n.membership.Load(); m != nil {
 		if err := m.host.HandOver(ctx); err != nil {
-			n.cfg.Logger.Warn("not every leadership was handed over", "error", err)
+			n.cfg.Logger.Warn("could not transfer every leadership", "error", err)
 		}
 	}
 }
@@ -227,8 +226,8 @@ func (n *Node) ClosePeers() error {
 	return n.transport.Close()
 }
 
-// StopReplicas stops every replica and closes the disk, if there is a membership. It waits for the host's jobs, one of which may be
-// about to stop an odd replica here: so adoption is not held meanwhile.
+// StopReplicas stops every replica and closes the storage. It does not hold adoption while it waits for the host's
+// jobs, because one of them may be about to fence a replica.
 func (n *Node) StopReplicas() error {
 	n.adoption.Lock()
 	n.closed = true

@@ -15,7 +15,7 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// A plan is everything that a cluster's first members must agree on: here it is drawn up, chosen, checked and read.
+// A plan is everything that a cluster's first members must agree on. This file makes, chooses and validates plans.
 
 const (
 	nodesMax    = 1024
@@ -34,9 +34,11 @@ func NewPlan(req *ostrakapb.BootstrapRequest, fixed map[string]string) (*ostraka
 	meta := make([]*ostrakapb.MapReplica, len(nodes))
 	at := make(map[string]string)
 	for i, spec := range req.GetNodes() {
-		nodes[i] = shard.Node{ID: shard.NodeID(spec.GetId()), Address: cmp.Or(fixed[spec.GetId()], spec.GetAddress()), Zone: spec.GetZone()}
+		nodes[i] = shard.Node{ID: shard.NodeID(spec.GetId()), Address: cmp.Or(fixed[spec.GetId()], spec.GetAddress()),
+			Zone: spec.GetZone()}
 		if other, taken := at[nodes[i].Address]; taken {
-			return nil, fmt.Errorf("%w: nodes %s and %s have the same address %s", ErrBootstrapRequest, other, spec.GetId(), nodes[i].Address)
+			return nil, fmt.Errorf("%w: nodes %s and %s have the same address %s", ErrBootstrapRequest, other,
+				spec.GetId(), nodes[i].Address)
 		}
 		at[nodes[i].Address] = spec.GetId()
 		meta[i] = &ostrakapb.MapReplica{Id: uint64(i + 1), Node: spec.GetId(), Voter: i < raftfsm.MetaVotersMax}
@@ -45,14 +47,16 @@ func NewPlan(req *ostrakapb.BootstrapRequest, fixed map[string]string) (*ostraka
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBootstrapRequest, err)
 	}
-	return &ostrakapb.BootstrapPlan{Format: identity.PlanFormat, ClusterId: hex.EncodeToString(id[:]), Map: ostrakapb.EncodeMap(m), Meta: meta,
+	return &ostrakapb.BootstrapPlan{Format: identity.PlanFormat, ClusterId: hex.EncodeToString(id[:]),
+		Map: ostrakapb.EncodeMap(m), Meta: meta,
 		NextReplicaId: uint64(len(nodes)) + uint64(req.GetShards())*uint64(req.GetReplicas()) + 1,
 		FormatLevel:   raftfsm.FormatLevel, Request: req}, nil
 }
 
-// choosePlan returns the plan to carry out, and whether all that is done already. A node whose phase this build
-// doesn't know counts as a member: that is the side on which nothing is forgotten.
-func choosePlan(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloResponse) (plan *ostrakapb.BootstrapPlan, already bool, err error) {
+// choosePlan returns the plan to carry out, and whether it has been carried out already. A node in a phase that this
+// build doesn't know counts as a member, which is the safe side.
+func choosePlan(req *ostrakapb.BootstrapRequest,
+	found []*ostrakapb.HelloResponse) (plan *ostrakapb.BootstrapPlan, already bool, err error) {
 	var blank, members []string
 	fixed := make(map[string]string)
 	for _, answer := range found {
@@ -67,9 +71,11 @@ func choosePlan(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloRespons
 		cluster := held.GetClusterId()
 		switch {
 		case !proto.Equal(held.GetRequest(), req):
-			return nil, false, fmt.Errorf("%w: node %s is of cluster %s, which was made with other arguments", ErrAlreadyMember, node, cluster)
+			return nil, false, fmt.Errorf("%w: node %s is in cluster %s, which was bootstrapped with other arguments",
+				ErrAlreadyMember, node, cluster)
 		case plan != nil && plan.GetClusterId() != cluster:
-			return nil, false, fmt.Errorf("%w: node %s is of cluster %s, another of %s", ErrAlreadyMember, node, cluster, plan.GetClusterId())
+			return nil, false, fmt.Errorf("%w: node %s is in cluster %s, another node in %s", ErrAlreadyMember, node,
+				cluster, plan.GetClusterId())
 		}
 		plan = held
 		if answer.GetPhase() != ostrakapb.NodePhase_NODE_PHASE_ADOPTING {
@@ -81,14 +87,14 @@ func choosePlan(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloRespons
 		plan, err = NewPlan(req, fixed)
 		return plan, false, err
 	case len(members) > 0 && len(blank) > 0:
-		return nil, false, fmt.Errorf("%w: cluster %s runs on %s, but %s is blank: its data is gone, so that it can't be bootstrapped "+
-			"again; the others take it back by themselves once a majority of them runs", ErrAlreadyMember, plan.GetClusterId(),
-			strings.Join(members, ", "), strings.Join(blank, ", "))
+		return nil, false, fmt.Errorf("%w: cluster %s runs on %s, but %s is blank: its data is gone, "+
+			"so it can't be bootstrapped again; it rejoins automatically once a majority of the others is running",
+			ErrAlreadyMember, plan.GetClusterId(), strings.Join(members, ", "), strings.Join(blank, ", "))
 	}
 	return plan, len(members) == len(found), nil
 }
 
-// checkPlan says what is wrong with a plan from the wire, as ErrBootstrapRequest: once adopted it is believed.
+// checkPlan validates a plan from the network, which is trusted once it is adopted. Errors: ErrBootstrapRequest.
 func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf("%w: the plan %s", ErrBootstrapRequest, fmt.Sprintf(format, args...))
@@ -99,7 +105,7 @@ func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 	case n == 0 || n > clusterIDBytesMax:
 		return refuse("has a cluster id of %d bytes, want 1 to %d", n, clusterIDBytesMax)
 	case plan.GetFormatLevel() < 1 || plan.GetFormatLevel() > raftfsm.FormatLevel:
-		return refuse("has format level %d, this build can do 1 to %d", plan.GetFormatLevel(), raftfsm.FormatLevel)
+		return refuse("has format level %d, this build supports 1 to %d", plan.GetFormatLevel(), raftfsm.FormatLevel)
 	}
 	if _, err := identity.EvictionOf(plan); err != nil {
 		return refuse("has an unknown policy: %v", err)
@@ -110,19 +116,19 @@ func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 	}
 	for _, n := range m.Nodes() {
 		if err := identity.CheckNodeID(string(n.ID)); err != nil {
-			return refuse("names a node wrongly: %v", err)
+			return refuse("has an invalid node: %v", err)
 		}
 		if err := identity.CheckReachable("address of "+string(n.ID), n.Address); err != nil {
-			return refuse("has a wrong address: %v", err)
+			return refuse("has an invalid address: %v", err)
 		}
 	}
 	if n := len(m.Shards()); n > shardsMax {
-		return refuse("has %d shards; at most %d are possible", n, shardsMax)
+		return refuse("has %d shards, the limit is %d", n, shardsMax)
 	}
 	replicas := make(map[shard.ReplicaID]bool)
 	for _, s := range m.Shards() {
 		if len(s.Replicas) > replicasMax {
-			return refuse("has %d replicas of shard %d; at most %d are possible", len(s.Replicas), s.ID, replicasMax)
+			return refuse("has %d replicas of shard %d, the limit is %d", len(s.Replicas), s.ID, replicasMax)
 		}
 		for _, r := range s.Replicas {
 			replicas[r.ID] = true
@@ -133,7 +139,7 @@ func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 	}
 	for id := range replicas {
 		if uint64(id) >= plan.GetNextReplicaId() {
-			return refuse("has a replica %d, which the next id %d would give out again", id, plan.GetNextReplicaId())
+			return refuse("has replica %d, which is not below the next ID %d", id, plan.GetNextReplicaId())
 		}
 	}
 	if _, err := metaReplicaOf(plan, self); err != nil {
@@ -152,9 +158,9 @@ func checkMeta(plan *ostrakapb.BootstrapPlan, m *shard.Map, replicas map[shard.R
 		case r.Replica == 0:
 			return fmt.Errorf("has a meta replica without an id on node %s", r.Node)
 		case replicas[r.Replica]:
-			return fmt.Errorf("gives replica id %d twice", r.Replica)
+			return fmt.Errorf("uses replica ID %d twice", r.Replica)
 		case !known || nodes[r.Node]:
-			return fmt.Errorf("places a meta replica on %q, which is no node, or has one", r.Node)
+			return fmt.Errorf("places a meta replica on %q, which is unknown or already has one", r.Node)
 		}
 		replicas[r.Replica], nodes[r.Node] = true, true
 		if r.Voter {

@@ -21,7 +21,8 @@ func testPlan(t testing.TB) *ostrakapb.BootstrapPlan {
 	t.Helper()
 	req := &ostrakapb.BootstrapRequest{Shards: 2, Replicas: 3}
 	for i := range raftfsm.MetaVotersMax + 1 {
-		req.Nodes = append(req.Nodes, &ostrakapb.NodeSpec{Id: fmt.Sprintf("n%d", i+1), Address: fmt.Sprintf("host%d:7400", i+1)})
+		req.Nodes = append(req.Nodes,
+			&ostrakapb.NodeSpec{Id: fmt.Sprintf("n%d", i+1), Address: fmt.Sprintf("host%d:7400", i+1)})
 	}
 	plan, err := NewPlan(req, nil)
 	if err != nil {
@@ -36,9 +37,12 @@ func TestCheckPlan(t *testing.T) {
 	}
 	shardOf := func(p *ostrakapb.BootstrapPlan) *ostrakapb.MapShard { return p.GetMap().GetShards()[0] }
 	for name, spoil := range map[string]func(*ostrakapb.BootstrapPlan){
-		"newer format":       func(p *ostrakapb.BootstrapPlan) { p.Format++ },
-		"no cluster":         func(p *ostrakapb.BootstrapPlan) { p.ClusterId = "" },
-		"long cluster id":    func(p *ostrakapb.BootstrapPlan) { p.ClusterId = strings.Repeat("c", clusterIDBytesMax+1) },
+		"newer format": func(p *ostrakapb.BootstrapPlan) { p.Format++ },
+		"no cluster":   func(p *ostrakapb.BootstrapPlan) { p.ClusterId = "" },
+		"long cluster id": func(p *ostrakapb.BootstrapPlan) {
+			p.ClusterId = strings.Repeat("c",
+				clusterIDBytesMax+1)
+		},
 		"no format level":    func(p *ostrakapb.BootstrapPlan) { p.FormatLevel = 0 },
 		"newer format level": func(p *ostrakapb.BootstrapPlan) { p.FormatLevel = raftfsm.FormatLevel + 1 },
 		"no map":             func(p *ostrakapb.BootstrapPlan) { p.Map = nil },
@@ -71,7 +75,8 @@ func TestCheckPlan(t *testing.T) {
 			for i := range replicasMax + 1 {
 				node := fmt.Sprintf("m%d", i)
 				p.Map.Nodes = append(p.Map.Nodes, &ostrakapb.MapNode{Id: node, Address: "h:1"})
-				shardOf(p).Replicas = append(shardOf(p).Replicas, &ostrakapb.MapReplica{Id: p.NextReplicaId, Node: node, Voter: true})
+				shardOf(p).Replicas = append(shardOf(p).Replicas,
+					&ostrakapb.MapReplica{Id: p.NextReplicaId, Node: node, Voter: true})
 				p.NextReplicaId++
 			}
 		},
@@ -84,8 +89,8 @@ func TestCheckPlan(t *testing.T) {
 	}
 }
 
-// A node that was taken back keeps the cluster's state as its plan. Until the format level is raised, builds before the policy of eviction must be able to
-// read that: they refuse fields that they don't know.
+// A node that was taken back keeps the cluster's state as its plan. Until the format level is raised, builds before the
+// policy of eviction must be able to read that: they refuse fields that they don't know.
 func TestPlanOfStateNamesOnlyAPolicy(t *testing.T) {
 	plan := testPlan(t)
 	state, err := identity.StateOf(plan)
@@ -139,7 +144,8 @@ func TestChoosePlan(t *testing.T) {
 		"a wiped node":           {found: found(member, blank), err: ErrAlreadyMember},
 		"a wiped node in pass 2": {found: found(adopting, member, blank), err: ErrAlreadyMember},
 		"an unknown phase":       {found: found(unknown, blank), err: ErrAlreadyMember},
-		"two clusters": {found: slices.Concat(found(adopting), []*ostrakapb.HelloResponse{{Plan: other, Phase: adopting}}),
+		"two clusters": {found: slices.Concat(found(adopting),
+			[]*ostrakapb.HelloResponse{{Plan: other, Phase: adopting}}),
 			err: ErrAlreadyMember},
 	} {
 		got, already, err := choosePlan(plan.GetRequest(), c.found)
@@ -150,7 +156,8 @@ func TestChoosePlan(t *testing.T) {
 			t.Errorf("%s: plan of cluster %s", name, got.GetClusterId())
 		}
 	}
-	if _, _, err := choosePlan(&ostrakapb.BootstrapRequest{Shards: 5}, found(adopting)); !errors.Is(err, ErrAlreadyMember) {
+	if _, _, err := choosePlan(&ostrakapb.BootstrapRequest{Shards: 5}, found(adopting)); !errors.Is(err,
+		ErrAlreadyMember) {
 		t.Errorf("another request: %v", err)
 	}
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// raftService is what nodes say to each other. The streams are transport's; the rest is about who the nodes
-// are and where they listen.
+// raftService serves the Raft service: transport's streams, and the calls about who nodes are and where they listen.
 type raftService struct {
 	*transport.Transport
 	ostrakapb.UnimplementedRaftServer
@@ -53,7 +52,8 @@ func (n *Node) helloAnswer() *ostrakapb.HelloResponse {
 	answer := &ostrakapb.HelloResponse{Self: n.handshake(""), Plan: id.Plan(), Phase: id.Phase.Proto(),
 		AddressFixed: n.cfg.Advertise != ""}
 	for id, e := range n.book.snapshot() {
-		answer.Nodes = append(answer.Nodes, &ostrakapb.MapNode{Id: string(id), Address: e.Address, Incarnation: e.Incarnation})
+		answer.Nodes = append(answer.Nodes,
+			&ostrakapb.MapNode{Id: string(id), Address: e.Address, Incarnation: e.Incarnation})
 	}
 	return answer
 }
@@ -86,8 +86,7 @@ func (s *raftService) Announce(ctx context.Context, from *ostrakapb.Handshake) (
 	return answer, err
 }
 
-// checkAnnounced judges what the whole cluster would come to believe as strictly as the address book does what this
-// node would.
+// checkAnnounced validates an address for the map as strictly as the address book does.
 func (n *Node) checkAnnounced(from *ostrakapb.Handshake) error {
 	if err := identity.CheckReachable("address", from.GetAddress()); err != nil {
 		return err
@@ -98,9 +97,10 @@ func (n *Node) checkAnnounced(from *ostrakapb.Handshake) error {
 	case !member:
 		return fmt.Errorf("%w: %q", transport.ErrStranger, id)
 	case id == n.NodeID():
-		return fmt.Errorf("%w: only node %s itself says where it listens", transport.ErrWrongNode, id)
+		return fmt.Errorf("%w: only node %s can announce its own address", transport.ErrWrongNode, id)
 	case !plausible(from.GetIncarnation(), known.Incarnation):
-		return fmt.Errorf("%w: node %s claims to be in start %d after %d", ErrIncarnationLeap, id, from.GetIncarnation(), known.Incarnation)
+		return fmt.Errorf("%w: node %s claims incarnation %d, the last known is %d", ErrIncarnationLeap, id,
+			from.GetIncarnation(), known.Incarnation)
 	}
 	return nil
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Replace gives the place of one, or all, of a node's replicas to fresh ones on the same node. Every group is asked first;
-// if one can't do without its replica, nothing is done. Errors: errField, ErrNotSpared, ErrLastVoter, those of writes.
+// Replace gives one or all of a node's replicas new IDs, which has them rebuilt from their peers. Every group is asked
+// first, and if one needs its replica for quorum nothing is done. Errors: reqerr.ErrField, raftfsm.ErrNotSpared,
+// raftfsm.ErrLastVoter, and those of writes.
 func (n *Node) Replace(ctx context.Context, req *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
 	if part := n.membership.Load(); part == nil || part.state() == nil {
 		return nil, reqerr.NoMap(n)
@@ -29,7 +30,8 @@ func (n *Node) Replace(ctx context.Context, req *ostrakapb.ReplaceRequest) (*ost
 		})
 }
 
-func (n *Node) replaceAll(ctx context.Context, part *membership, meta *raftfsm.Meta, req *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
+func (n *Node) replaceAll(ctx context.Context, part *membership, meta *raftfsm.Meta,
+	req *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error) {
 	state, node := part.state(), shard.NodeID(req.GetNode())
 	groups, err := groupsToReplace(state, req)
 	if err != nil {
@@ -37,19 +39,20 @@ func (n *Node) replaceAll(ctx context.Context, part *membership, meta *raftfsm.M
 	}
 	for _, group := range groups {
 		old, _ := state.MemberOn(group, node)
-		if err := n.spared(ctx, state, group, old.Replica); err != nil {
+		if err := n.checkSpare(ctx, state, group, old.Replica); err != nil {
 			return nil, err
 		}
 	}
 	answer := new(ostrakapb.ReplaceResponse)
-	slices.Reverse(groups) // the meta group last: if its leader is to be replaced, it hands over as soon as that is said
+	slices.Reverse(groups) // the meta group last: a leader that is replaced steps down at once
 	for _, group := range groups {
 		old, _ := state.MemberOn(group, node)
 		fresh, err := n.replace(ctx, part, meta, group, old.Replica)
 		if err != nil {
 			return nil, fmt.Errorf("shard %d on %s: %w", group, node, err)
 		}
-		answer.Replaced = append(answer.Replaced, &ostrakapb.ReplacedReplica{Shard: uint32(group), Old: uint64(old.Replica), Fresh: uint64(fresh)})
+		answer.Replaced = append(answer.Replaced,
+			&ostrakapb.ReplacedReplica{Shard: uint32(group), Old: uint64(old.Replica), Fresh: uint64(fresh)})
 	}
 	slices.Reverse(answer.Replaced)
 	return answer, nil
@@ -71,10 +74,11 @@ func groupsToReplace(state *raftfsm.ClusterState, req *ostrakapb.ReplaceRequest)
 	return []shard.ID{group}, nil
 }
 
-// replace gives a replica's place to a fresh one, once its group has shown that it can do without it.
-func (n *Node) replace(ctx context.Context, part *membership, meta *raftfsm.Meta, group shard.ID, id shard.ReplicaID) (fresh shard.ReplicaID, err error) {
+// replace assigns a new replica in place of one that its group does not need for quorum.
+func (n *Node) replace(ctx context.Context, part *membership, meta *raftfsm.Meta, group shard.ID,
+	id shard.ReplicaID) (fresh shard.ReplicaID, err error) {
 	state := part.state()
-	if err := n.spared(ctx, state, group, id); err != nil {
+	if err := n.checkSpare(ctx, state, group, id); err != nil {
 		return 0, err
 	}
 	node := shard.NodeID("")
@@ -89,15 +93,15 @@ func (n *Node) replace(ctx context.Context, part *membership, meta *raftfsm.Meta
 		return 0, err
 	}
 	now, _ := after.MemberOn(group, node)
-	n.cfg.Logger.Info("a replica is replaced", "shard", group, "on", node, "old", id, "fresh", now.Replica)
+	n.cfg.Logger.Info("replacing replica", "shard", group, "on", node, "old", id, "new", now.Replica)
 	return now.Replica, nil
 }
 
-// spared is nil if the leader of a group says that it can do without a replica.
-func (n *Node) spared(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) error {
+// checkSpare returns nil if the leader of a group confirms that it keeps its quorum without a replica.
+func (n *Node) checkSpare(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) error {
 	switch answer := n.leaderOn(ctx, state, group, id); {
 	case answer == nil:
-		return fmt.Errorf("%w: nobody leads shard %d", raftfsm.ErrNotSpared, group)
+		return fmt.Errorf("%w: shard %d has no leader", raftfsm.ErrNotSpared, group)
 	case answer.GetNeeded() != "" && answer.GetMember():
 		return notSparedError(answer.GetNeeded())
 	}

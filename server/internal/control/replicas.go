@@ -14,15 +14,15 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// A node holds what its identity says, and takes up what the cluster's state says instead:
+// A node runs the replicas that node.json names, and follows the cluster's state when that names others:
 //
-//	lost ──reported──► the state names a fresh id ─► the group's leader has let go of the old one ─► data wiped, the fresh
-//	                                ▲                                                               one started empty
-//	        `ostraka cluster replace`
+//	lost ──reported──► the state names a new ID ─► the group removes the old one ─► wipe, start the new one empty
+//	                              ▲
+//	                 `ostraka cluster replace`
 //
-// The order matters twice. What is there, damaged or not, is wiped only when a majority of the others has shown that it
-// can do without: until then it may be the best that is left. And the old id is marked as used up before the identity
-// names the fresh one, so that at no moment a crash leaves a node that would start the old one again.
+// The order matters twice. The old data, damaged or not, is wiped only once a majority of the others has shown that it
+// is not needed: until then it may be the best copy left. And the old ID is retired before node.json names the new one,
+// so that no crash leaves a node that would start the old one again.
 
 // lostReplica is a replica that must not run again.
 type lostReplica struct {
@@ -30,7 +30,7 @@ type lostReplica struct {
 	why error
 }
 
-// setLost notes that a group's replica here is lost; nil: it isn't.
+// setLost records that a group's replica here is lost; nil clears that.
 func (m *membership) setLost(group shard.ID, lost *lostReplica) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,8 +55,8 @@ func (m *membership) lostReplicas() map[shard.ID]lostReplica {
 	return maps.Clone(m.lost)
 }
 
-// state is the newest state of the cluster known here; nil: none is. Every change of the state has an epoch of its own. It never goes back, as that of the
-// node's own replica of the meta group does when it begins again.
+// state returns the newest cluster state known here, or nil. Every change has its own epoch. Unlike the state of the
+// node's meta replica, which may restart, it never goes back.
 func (m *membership) state() *raftfsm.ClusterState {
 	if meta := m.host.Meta(); meta != nil {
 		m.learn(meta.State())
@@ -64,11 +64,12 @@ func (m *membership) state() *raftfsm.ClusterState {
 	return m.newest.Load()
 }
 
-// learn takes a state in, unless a newer one is known. It may be nil.
+// learn records a state, which may be nil, unless a newer one is known.
 func (m *membership) learn(state *raftfsm.ClusterState) {
 	for {
 		known := m.newest.Load()
-		if state == nil || known != nil && state.Map.Epoch() <= known.Map.Epoch() || m.newest.CompareAndSwap(known, state) {
+		if state == nil || known != nil && state.Map.Epoch() <= known.Map.Epoch() ||
+			m.newest.CompareAndSwap(known, state) {
 			return
 		}
 	}
@@ -90,16 +91,16 @@ func (m *membership) metaLeader() shard.NodeID {
 	return ""
 }
 
-// keepBeat is how often a node looks whether it holds what it should.
-const keepBeat = 500 * time.Millisecond
+// reconcileInterval is how often a node compares its replicas with the cluster's state.
+const reconcileInterval = 500 * time.Millisecond
 
-// keepReplicas is the goroutine that makes this node hold what the cluster's state says. It ends with the node's life.
+// keepReplicas is the goroutine that makes this node hold the replicas that the cluster's state assigns to it.
 func (n *Node) keepReplicas(part *membership) {
-	for n.pause(keepBeat) {
+	for n.pause(reconcileInterval) {
 		if n.draining.Load() {
 			continue
 		}
-		if n.metaAway(part) {
+		if n.metaUnreliable(part) {
 			n.askState(part)
 		}
 		n.noteLost(part)
@@ -110,9 +111,9 @@ func (n *Node) keepReplicas(part *membership) {
 	}
 }
 
-// metaAway: the node's own replica of the meta group can't be relied on for the newest state. One that hears no leader may
-// have been replaced while the node was down, and then never will.
-func (n *Node) metaAway(part *membership) bool {
+// metaUnreliable reports whether the node's own meta replica may lack the newest state. One without a leader may have
+// been replaced while the node was down, and then never gets one.
+func (n *Node) metaUnreliable(part *membership) bool {
 	held := n.identity.Load().Holdings(part.planned)[shard.MetaGroup]
 	meta := part.host.Meta()
 	return meta == nil || held.Joining || meta.Leader() == ""
@@ -130,7 +131,7 @@ func (n *Node) askState(part *membership) {
 		}
 		state, err := n.clusterStateOf(id, known)
 		if err != nil {
-			n.cfg.Logger.Debug("the cluster's state was not told", "by", id, "error", err)
+			n.cfg.Logger.Debug("cannot get the cluster state", "peer", id, "error", err)
 			continue
 		}
 		if state != nil && uint64(state.Map.Epoch()) > known {
@@ -144,7 +145,8 @@ func (n *Node) askState(part *membership) {
 func (n *Node) noteLost(part *membership) {
 	for group, err := range part.host.Damaged() {
 		held := n.identity.Load().Holdings(part.planned)[group]
-		n.cfg.Logger.Error("a replica is damaged; it stops, and is to be replaced", "shard", group, "replica", held.ID, "error", err)
+		n.cfg.Logger.Error("replica is damaged; stopping it until it is replaced", "shard", group, "replica", held.ID,
+			"error", err)
 		if err := part.host.Drop(group); err != nil {
 			n.cfg.Logger.Warn("stopping a damaged replica", "shard", group, "error", err)
 		}
@@ -152,7 +154,7 @@ func (n *Node) noteLost(part *membership) {
 	}
 }
 
-// startMissing starts replicas that could not be started when they were to take the place of others.
+// startMissing retries replacement replicas that failed to start.
 func (n *Node) startMissing(part *membership) {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
@@ -164,7 +166,7 @@ func (n *Node) startMissing(part *membership) {
 			continue
 		}
 		if err := n.startReplica(part, group, held); err != nil {
-			n.cfg.Logger.Error("a replica can't be started; it is tried again", "shard", group, "replica", held.ID, "error", err)
+			n.cfg.Logger.Error("cannot start replica; retrying", "shard", group, "replica", held.ID, "error", err)
 		}
 	}
 }
@@ -178,7 +180,7 @@ func (m *membership) runs(group shard.ID) bool {
 	return ok
 }
 
-// followState takes one step with each replica that is not as the state wants it.
+// followState takes one step with each replica that is lost or has been replaced.
 func (n *Node) followState(part *membership, state *raftfsm.ClusterState) {
 	held := n.identity.Load().Holdings(part.planned)
 	for _, group := range slices.Sorted(maps.Keys(held)) {
@@ -191,29 +193,31 @@ func (n *Node) followState(part *membership, state *raftfsm.ClusterState) {
 		ctx, cancel := context.WithTimeout(n.ctx, 5*time.Second)
 		var err error
 		if want.Replica > held[group].ID {
-			err = n.takeUp(ctx, part, state, group, held[group], want.Replica)
+			err = n.replaceHeld(ctx, part, state, group, held[group], want.Replica)
 		} else if lost.id == want.Replica {
 			err = n.report(ctx, toAnyLeader, n.NodeID(), group, lost.id, ostrakapb.ReplicaEvent_REPLICA_EVENT_LOST)
 		}
 		cancel()
 		if err != nil && n.ctx.Err() == nil {
-			n.cfg.Logger.Info("a replica can't be replaced yet", "shard", group, "replica", held[group].ID, "error", err)
+			n.cfg.Logger.Info("cannot replace replica yet", "shard", group, "replica", held[group].ID, "error", err)
 		}
 	}
 }
 
-// takeUp gives a fresh replica the place of the one held, once its group has let go of that; until then it goes on, for the
-// group may need it to do so.
-func (n *Node) takeUp(ctx context.Context, part *membership, state *raftfsm.ClusterState, group shard.ID, old identity.Replica, fresh shard.ReplicaID) error {
-	if err := n.letGo(ctx, state, group, old.ID); err != nil {
+// replaceHeld swaps a replica for its replacement once its group has removed it. Until then it keeps running, since the
+// group may need it to commit the removal.
+func (n *Node) replaceHeld(ctx context.Context, part *membership, state *raftfsm.ClusterState, group shard.ID,
+	old identity.Replica, fresh shard.ReplicaID) error {
+	if err := n.checkRemoved(ctx, state, group, old.ID); err != nil {
 		return err
 	}
-	return n.exchange(ctx, part, state, group, old.ID, fresh)
+	return n.swapReplica(ctx, part, state, group, old.ID, fresh)
 }
 
-// exchange stops a replica, wipes it and begins a fresh one. The group is asked once more in between, when the old one can vouch for
-// nothing any more: a leader that knew an older state of the cluster may have taken it in since.
-func (n *Node) exchange(ctx context.Context, part *membership, state *raftfsm.ClusterState, group shard.ID, old, fresh shard.ReplicaID) error {
+// swapReplica stops a replica, wipes it and starts its replacement. It asks the group again after the stop, when the
+// old replica can acknowledge nothing more: a leader with an older cluster state may have added it back.
+func (n *Node) swapReplica(ctx context.Context, part *membership, state *raftfsm.ClusterState, group shard.ID, old,
+	fresh shard.ReplicaID) error {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
 	if n.draining.Load() || n.closed {
@@ -222,7 +226,7 @@ func (n *Node) exchange(ctx context.Context, part *membership, state *raftfsm.Cl
 	if err := part.host.Drop(group); err != nil {
 		n.cfg.Logger.Warn("stopping a replica that was replaced", "shard", group, "replica", old, "error", err)
 	}
-	if err := n.letGo(ctx, state, group, old); err != nil {
+	if err := n.checkRemoved(ctx, state, group, old); err != nil {
 		return errors.Join(err, n.startReplica(part, group, n.identity.Load().Holdings(part.planned)[group]))
 	}
 	if err := part.storage.Remove(group, old); err != nil {
@@ -232,18 +236,19 @@ func (n *Node) exchange(ctx context.Context, part *membership, state *raftfsm.Cl
 	if err := n.identity.Update(func(id *identity.Record) error { id.Hold(group, held); return nil }); err != nil {
 		return err
 	}
-	n.cfg.Logger.Info("a replica was wiped, and a fresh one begins in its place", "shard", group, "old", old, "fresh", fresh)
+	n.cfg.Logger.Info("wiped replica; starting its replacement", "shard", group, "old", old, "new", fresh)
 	return n.startReplica(part, group, held)
 }
 
-// errStillMember: a group counts a replica among its members that is to be wiped.
-var errStillMember = errors.New("the group has not let go of the old replica yet")
+// errStillMember means that a replica that is to be wiped is still in its group's configuration.
+var errStillMember = errors.New("the old replica is still a member of its group")
 
-// letGo is nil once the leader of a group says that a replica is no member of it.
-func (n *Node) letGo(ctx context.Context, state *raftfsm.ClusterState, group shard.ID, id shard.ReplicaID) error {
+// checkRemoved returns nil once the leader of a group confirms that a replica is not a member.
+func (n *Node) checkRemoved(ctx context.Context, state *raftfsm.ClusterState, group shard.ID,
+	id shard.ReplicaID) error {
 	switch answer := n.leaderOn(ctx, state, group, id); {
 	case answer == nil:
-		return fmt.Errorf("%w: nobody leads it", errStillMember)
+		return fmt.Errorf("%w: the group has no leader", errStillMember)
 	case answer.GetMember():
 		return errStillMember
 	}

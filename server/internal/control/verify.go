@@ -13,7 +13,7 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// Verify implements ostrakapb.AdminServer: as the shard's leader, or by passing it on to that.
+// Verify compares a shard's replicas in its next few slots, on the shard's leader.
 func (n *Node) Verify(ctx context.Context, req *ostrakapb.VerifyRequest) (*ostrakapb.VerifyResponse, error) {
 	part := n.membership.Load()
 	if part == nil {
@@ -43,11 +43,13 @@ func (n *Node) Verify(ctx context.Context, req *ostrakapb.VerifyRequest) (*ostra
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNodeUnreachable, err)
 	}
-	return ostrakapb.NewAdminClient(conn).Verify(ctx, &ostrakapb.VerifyRequest{Shard: req.GetShard(), From: req.GetFrom(), Forwarded: true})
+	return ostrakapb.NewAdminClient(conn).Verify(ctx,
+		&ostrakapb.VerifyRequest{Shard: req.GetShard(), From: req.GetFrom(), Forwarded: true})
 }
 
 func verifyResponse(v *raftfsm.Verification) *ostrakapb.VerifyResponse {
-	answer := &ostrakapb.VerifyResponse{From: uint32(v.From), To: uint32(v.To), Slots: uint32(v.Slots), More: v.More, Index: v.Index, Keys: v.Keys, Bytes: v.Bytes}
+	answer := &ostrakapb.VerifyResponse{From: uint32(v.From), To: uint32(v.To), Slots: uint32(v.Slots), More: v.More,
+		Index: v.Index, Keys: v.Keys, Bytes: v.Bytes}
 	for _, r := range v.Replicas {
 		told := &ostrakapb.VerifiedReplica{Replica: uint64(r.Replica), Node: string(r.Node)}
 		if r.Err != nil {
@@ -56,7 +58,8 @@ func verifyResponse(v *raftfsm.Verification) *ostrakapb.VerifyResponse {
 		answer.Replicas = append(answer.Replicas, told)
 	}
 	for _, d := range v.Differences {
-		told := &ostrakapb.SlotDifference{Slot: uint32(d.Slot), Odd: replicaIDs(d.Odd), Fenced: replicaIDs(d.Fenced), Text: d.String()}
+		told := &ostrakapb.SlotDifference{Slot: uint32(d.Slot), Odd: replicaIDs(d.Odd), Fenced: replicaIDs(d.Fenced),
+			Text: d.String()}
 		if d.NotFenced != nil {
 			told.NotFenced = d.NotFenced.Error()
 		}
@@ -73,7 +76,8 @@ func replicaIDs(members []raftfsm.Member) (ids []uint64) {
 }
 
 // SlotSums implements raftfsm.VerifyPeers.
-func (v *clusterView) SlotSums(ctx context.Context, group shard.ID, m raftfsm.Member, index uint64, asked bool) ([]raftfsm.SlotSum, error) {
+func (v *clusterView) SlotSums(ctx context.Context, group shard.ID, m raftfsm.Member, index uint64,
+	asked bool) ([]raftfsm.SlotSum, error) {
 	if m.Node == v.node.NodeID() {
 		return v.part.host.SlotSums(ctx, group, m.Replica, index, asked)
 	}
@@ -81,8 +85,9 @@ func (v *clusterView) SlotSums(ctx context.Context, group shard.ID, m raftfsm.Me
 	if err != nil {
 		return nil, err
 	}
-	answer, err := client.SlotSums(ctx, &ostrakapb.SlotSumsRequest{From: v.node.handshake(m.Node), Group: uint32(group), Replica: uint64(m.Replica),
-		Index: index, Asked: asked})
+	answer, err := client.SlotSums(ctx,
+		&ostrakapb.SlotSumsRequest{From: v.node.handshake(m.Node), Group: uint32(group), Replica: uint64(m.Replica),
+			Index: index, Asked: asked})
 	if err != nil {
 		return nil, err
 	}
@@ -90,12 +95,14 @@ func (v *clusterView) SlotSums(ctx context.Context, group shard.ID, m raftfsm.Me
 }
 
 // SlotSums implements ostrakapb.MembersServer.
-func (s *membersService) SlotSums(ctx context.Context, req *ostrakapb.SlotSumsRequest) (*ostrakapb.SlotSumsResponse, error) {
-	part, err := s.asked(req.GetFrom())
+func (s *membersService) SlotSums(ctx context.Context,
+	req *ostrakapb.SlotSumsRequest) (*ostrakapb.SlotSumsResponse, error) {
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
-	sums, err := part.host.SlotSums(ctx, shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica()), req.GetIndex(), req.GetAsked())
+	sums, err := part.host.SlotSums(ctx, shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica()), req.GetIndex(),
+		req.GetAsked())
 	if err != nil {
 		return nil, err
 	}
@@ -148,17 +155,18 @@ func (v *clusterView) Fence(ctx context.Context, group shard.ID, m raftfsm.Membe
 	return err
 }
 
-// errNotOdd: a replica was to be stopped whose group's leader has nothing against it.
-var errNotOdd = fmt.Errorf("%w: the group's leader says nothing against the replica", raftfsm.ErrBadMeta)
+// errNotDiverged refuses to fence a replica in which its group's leader has found no difference.
+var errNotDiverged = fmt.Errorf("%w: the group's leader has found no difference in the replica", raftfsm.ErrBadMeta)
 
-// Fence implements ostrakapb.MembersServer. Whoever reaches the port can send it, so the node that it names is asked, where the address
-// book has it.
+// Fence implements ostrakapb.MembersServer. Anyone who reaches the port can send it, so the sender is called back at
+// its known address to confirm.
 func (s *membersService) Fence(ctx context.Context, req *ostrakapb.StandingRequest) (*ostrakapb.FenceResponse, error) {
-	part, err := s.asked(req.GetFrom())
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
-	leader, group, id := shard.NodeID(req.GetFrom().GetNodeId()), shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica())
+	leader := shard.NodeID(req.GetFrom().GetNodeId())
+	group, id := shard.ID(req.GetGroup()), shard.ReplicaID(req.GetReplica())
 	client, err := s.node.members(leader)
 	if err != nil {
 		return nil, err
@@ -168,7 +176,7 @@ func (s *membersService) Fence(ctx context.Context, req *ostrakapb.StandingReque
 	case err != nil:
 		return nil, err
 	case answer.GetWhy() == "":
-		return nil, errNotOdd
+		return nil, errNotDiverged
 	}
 	if err := s.node.fence(part, group, id, answer.GetWhy()); err != nil {
 		return nil, err
@@ -178,7 +186,7 @@ func (s *membersService) Fence(ctx context.Context, req *ostrakapb.StandingReque
 
 // Odd implements ostrakapb.MembersServer.
 func (s *membersService) Odd(_ context.Context, req *ostrakapb.StandingRequest) (*ostrakapb.OddResponse, error) {
-	part, err := s.asked(req.GetFrom())
+	part, err := s.checkPeer(req.GetFrom())
 	if err != nil {
 		return nil, err
 	}
@@ -186,11 +194,11 @@ func (s *membersService) Odd(_ context.Context, req *ostrakapb.StandingRequest) 
 	return &ostrakapb.OddResponse{Why: why}, nil
 }
 
-// errOdd is why a fenced replica is lost.
-var errOdd = errors.New("its contents differ from its peers'")
+// errDiverged is why a fenced replica is lost.
+var errDiverged = errors.New("the replica's data differs from its peers'")
 
-// fence stops a replica of this node for good: it is noted durably, since the replica would start again with what it wrote from its
-// memory, and reported like one that lost its data.
+// fence stops a replica of this node for good, and has it reported as lost. That is recorded in node.json, because the
+// replica would otherwise restart from a snapshot of its bad state.
 func (n *Node) fence(part *membership, group shard.ID, id shard.ReplicaID, why string) error {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
@@ -205,10 +213,11 @@ func (n *Node) fence(part *membership, group shard.ID, id shard.ReplicaID, why s
 	if err := n.identity.Update(func(id *identity.Record) error { id.Hold(group, held); return nil }); err != nil {
 		return err
 	}
-	n.cfg.Logger.Error("a replica differs from its peers; it stops, and is to be replaced", "shard", group, "replica", id, "why", why)
+	n.cfg.Logger.Error("replica differs from its peers; stopping it until it is replaced", "shard", group, "replica",
+		id, "why", why)
 	if err := part.host.Drop(group); err != nil {
 		n.cfg.Logger.Warn("stopping a replica that differs", "shard", group, "error", err)
 	}
-	part.setLost(group, &lostReplica{id: id, why: fmt.Errorf("%w: %s", errOdd, why)})
+	part.setLost(group, &lostReplica{id: id, why: fmt.Errorf("%w: %s", errDiverged, why)})
 	return nil
 }

@@ -46,8 +46,8 @@ func (n *Node) Map() *shard.Map {
 	return m.planned
 }
 
-// FormatLevel returns the cluster's format level, as far as this node knows it; 0 while it knows of none. A node that has just
-// started may lead a shard before the meta group has a leader and tells it more than the plan does.
+// FormatLevel returns the cluster's format level, as far as this node knows it; 0 while it knows of none. A node that
+// has just started may lead a shard before the meta group has a leader and tells it more than the plan does.
 func (n *Node) FormatLevel() uint32 {
 	m := n.membership.Load()
 	if m == nil {
@@ -130,7 +130,8 @@ func (n *Node) ReplicaStatuses() []raftfsm.Status {
 		all = append(all, g.Status())
 	}
 	for group, id := range n.LostReplicas() {
-		all = append(all, raftfsm.Status{Shard: group, Replica: id, Role: "shutdown", Lost: true, Alarm: host.Alarm(group)})
+		all = append(all, raftfsm.Status{Shard: group, Replica: id, Role: "shutdown", Lost: true,
+			Alarm: host.Alarm(group)})
 	}
 	slices.SortFunc(all, func(a, b raftfsm.Status) int { return cmp.Compare(a.Shard, b.Shard) })
 	return all
@@ -145,7 +146,8 @@ func (n *Node) LeaderHints() (hints []*ostrakapb.LeaderHint) {
 	for _, g := range host.Groups() {
 		if leader := g.Leader(); leader != "" {
 			hints = append(hints,
-				&ostrakapb.LeaderHint{Shard: uint32(g.Shard()), Node: string(leader), ShardTimeMs: int64(g.SessionTime())})
+				&ostrakapb.LeaderHint{Shard: uint32(g.Shard()), Node: string(leader),
+					ShardTimeMs: int64(g.SessionTime())})
 		}
 	}
 	slices.SortFunc(hints, func(a, b *ostrakapb.LeaderHint) int { return cmp.Compare(a.Shard, b.Shard) })

@@ -11,11 +11,13 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Whatever node.json holds: it is refused as damaged, or is an identity that can be acted upon, and saved without a change.
+// Whatever node.json holds: it is refused as damaged, or is an identity that can be acted upon, and saved without a
+// change.
 func FuzzIdentity(f *testing.F) {
 	store := func(t testing.TB, text []byte) disk.FS {
 		files := disk.NewMem()
-		if err := errors.Join(disk.MkdirAll(files, "data"), disk.WriteFileAtomic(files, "data/"+fileName, text)); err != nil {
+		if err := errors.Join(disk.MkdirAll(files, "data"),
+			disk.WriteFileAtomic(files, "data/"+fileName, text)); err != nil {
 			t.Fatal(err)
 		}
 		return files

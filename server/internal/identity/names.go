@@ -26,9 +26,10 @@ func CheckNodeID(id string) error {
 // AddressBytesMax bounds a host:port; a host name has at most 253 bytes.
 const AddressBytesMax = 256
 
+// CheckAddress accepts a host:port to listen on. field names it in the error.
 func CheckAddress(field, address string) error {
 	if len(address) > AddressBytesMax {
-		return fmt.Errorf("%w: %s of %d bytes: at most %d are possible", ErrInvalid, field, len(address), AddressBytesMax)
+		return fmt.Errorf("%w: %s has %d bytes, the limit is %d", ErrInvalid, field, len(address), AddressBytesMax)
 	}
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || port == "" {
@@ -47,14 +48,15 @@ func IsWildcard(host string) bool {
 	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
-// CheckReachable wants an address that others can dial: unlike one to listen on it names a host, and a port other than 0.
+// CheckReachable accepts an address that others can dial: one with a host, and a port other than 0.
 func CheckReachable(field, address string) error {
 	if err := CheckAddress(field, address); err != nil {
 		return err
 	}
 	host, port, _ := net.SplitHostPort(address)
 	if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 {
-		return fmt.Errorf("%w: %s %q: want the host and the number of the port that others reach", ErrInvalid, field, address)
+		return fmt.Errorf("%w: %s %q: want a host and a port number that others can connect to", ErrInvalid, field,
+			address)
 	}
 	return nil
 }

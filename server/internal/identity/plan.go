@@ -11,29 +11,33 @@ import (
 // PlanFormat is the version of ostrakapb.BootstrapPlan that this build writes and reads.
 const PlanFormat = 1
 
+// MembersOf converts the replicas of a plan.
 func MembersOf(replicas []*ostrakapb.MapReplica) []raftfsm.Member {
 	members := make([]raftfsm.Member, len(replicas))
 	for i, r := range replicas {
-		members[i] = raftfsm.Member{Node: shard.NodeID(r.GetNode()), Replica: shard.ReplicaID(r.GetId()), Voter: r.GetVoter()}
+		members[i] = raftfsm.Member{Node: shard.NodeID(r.GetNode()), Replica: shard.ReplicaID(r.GetId()),
+			Voter: r.GetVoter()}
 	}
 	return members
 }
 
-// PlanOf puts the cluster's state into the form of a plan: what a node needs to be a member of it from now on. made is the
-// plan that the cluster was made by, so that a repeated bootstrap is still recognised.
+// PlanOf puts the cluster's state into the form of a plan, which is what a node needs to become a member. made is the
+// plan that created the cluster: its request is kept, so that a repeated bootstrap is still recognized.
 func PlanOf(state *raftfsm.ClusterState, made *ostrakapb.BootstrapPlan) *ostrakapb.BootstrapPlan {
-	plan := &ostrakapb.BootstrapPlan{Format: PlanFormat, ClusterId: state.ClusterID, Map: ostrakapb.EncodeMap(state.Map),
+	plan := &ostrakapb.BootstrapPlan{Format: PlanFormat, ClusterId: state.ClusterID,
+		Map:           ostrakapb.EncodeMap(state.Map),
 		NextReplicaId: uint64(state.NextReplica), FormatLevel: state.FormatLevel, Request: made.GetRequest()}
-	if state.Eviction != raftfsm.EvictNone { // else builds of format level 2 must read it in node.json, which know no such field
+	if state.Eviction != raftfsm.EvictNone { // omitted otherwise: builds of format level 2 refuse the field
 		plan.Eviction = state.Eviction.String()
 	}
 	for _, m := range state.Meta {
-		plan.Meta = append(plan.Meta, &ostrakapb.MapReplica{Id: uint64(m.Replica), Node: string(m.Node), Voter: m.Voter})
+		plan.Meta = append(plan.Meta,
+			&ostrakapb.MapReplica{Id: uint64(m.Replica), Node: string(m.Node), Voter: m.Voter})
 	}
 	return plan
 }
 
-// StateOf is the inverse of PlanOf, for a plan that checkPlan has passed.
+// StateOf is the inverse of PlanOf, for a plan that has been validated.
 func StateOf(plan *ostrakapb.BootstrapPlan) (*raftfsm.ClusterState, error) {
 	m, err := ostrakapb.DecodeMap(plan.GetMap())
 	if err != nil {

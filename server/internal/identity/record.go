@@ -17,9 +17,9 @@ import (
 
 // Errors of a data directory that does not fit.
 var (
-	// ErrOtherNode: the directory belongs to a node with another id.
+	// ErrOtherNode means that the directory belongs to a node with another ID.
 	ErrOtherNode = errors.New("the data directory belongs to another node")
-	// ErrDamaged: node.json does not parse or contradicts itself.
+	// ErrDamaged means that node.json does not parse or contradicts itself.
 	ErrDamaged = errors.New("node.json is damaged")
 )
 
@@ -31,6 +31,7 @@ const (
 // Phase is how far a node has come in becoming a member. It only moves forward.
 type Phase string
 
+// The phases, in their order.
 const (
 	Blank    Phase = "blank"
 	Adopting Phase = "adopting"
@@ -50,16 +51,15 @@ func (p Phase) Proto() ostrakapb.NodePhase {
 	return ostrakapb.NodePhase_NODE_PHASE_UNSPECIFIED
 }
 
-// Record is what a node knows of itself and must never forget. A value is never changed: the next one is made from
-// a copy, written as a whole, atomically, and only then acted upon.
+// Record is the contents of node.json. One that is in use is never modified: see Store.Update.
 type Record struct {
 	Format int          `json:"format"`
 	Node   shard.NodeID `json:"node"`
 	Phase  Phase        `json:"phase"`
 	// Incarnation counts the node's starts.
 	Incarnation uint64 `json:"incarnation"`
-	// PromisedMillis is the longest promise that a replica here may have made to a leader: one that starts must keep it, since it does not
-	// know. See transport.Config.Withhold.
+	// PromisedMillis is the longest that a replica here may have promised a leader not to vote. A restarted node does
+	// not know what it promised, and waits this long. See transport.Config.Withhold.
 	PromisedMillis int64  `json:"promised_ms,omitempty"`
 	ClusterID      string `json:"cluster_id,omitempty"`
 	// PlanJSON is the bootstrap plan as adopted, a BootstrapPlan in protobuf's JSON form. Set unless blank.
@@ -78,10 +78,10 @@ type Record struct {
 // Replica is a replica that belongs on this node.
 type Replica struct {
 	ID shard.ReplicaID `json:"id"`
-	// Joining: the replica may start without data. It is a fresh one, and nothing that it said has counted yet. Once this is
-	// gone an empty replica is one that lost its data, and never starts again: see raftfsm.Host.StartJoiner.
+	// Joining means that the replica is new and may start without data. Once this is cleared, an empty replica has lost
+	// its data and never starts again: see raftfsm.Host.StartJoiner.
 	Joining bool `json:"joining,omitempty"`
-	// Fenced is why the replica must not start again: its contents differ from its peers'. It is replaced. Empty: it is well.
+	// Fenced, if not empty, says how the replica differs from its peers. It must not start again.
 	Fenced string `json:"fenced,omitempty"`
 }
 
@@ -106,7 +106,7 @@ func (id *Record) Join(configured string) {
 	id.Joined = &JoinedAddress{Address: id.PlannedAddress(), Configured: configured}
 }
 
-// Location is a node's address, and in which of its starts it listened there.
+// Location is a node's address, and the incarnation in which it listened there.
 type Location struct {
 	Address     string `json:"address"`
 	Incarnation uint64 `json:"incarnation"`
@@ -121,13 +121,13 @@ func load(files disk.FS, dir string, node shard.NodeID) (*Record, error) {
 	case err != nil:
 		return nil, err
 	case id.Node != node:
-		return nil, fmt.Errorf("%w: %s is of node %q, this one is %q: give its --id or another --data-dir",
+		return nil, fmt.Errorf("%w: %s belongs to %q, not %q: correct --id or --data-dir",
 			ErrOtherNode, filepath.Join(dir, fileName), id.Node, node)
 	}
 	return id, nil
 }
 
-// Read reads node.json, whosever it is.
+// Read reads the node.json of any node. Errors: fs.ErrNotExist, ErrDamaged.
 func Read(files disk.FS, dir string) (*Record, error) {
 	path := filepath.Join(dir, fileName)
 	data, err := disk.ReadFile(files, path)
@@ -154,6 +154,7 @@ func Read(files disk.FS, dir string) (*Record, error) {
 	return &id, nil
 }
 
+// Save replaces node.json atomically.
 func (id *Record) Save(files disk.FS, dir string) error {
 	data, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
@@ -175,13 +176,13 @@ func (id *Record) Save(files disk.FS, dir string) error {
 }
 
 const (
-	// roomSuffix marks the file that keeps room for the next identity: a node counts its starts in it, and must be able to start
-	// on a full disk. The one before is kept until the next is whole, so its own room is of no use.
+	// roomSuffix names a file that reserves disk space for the next Record. Every start writes one, beside the old, and
+	// a node must be able to start on a full disk.
 	roomSuffix   = ".room"
 	roomBytesMin = 64 << 10
 )
 
-// keepRoom takes room on the disk, if there is any. Without it all goes well until the disk is full.
+// keepRoom reserves disk space if there is any. A failure matters only once the disk is full.
 func keepRoom(files disk.FS, path string, bytes int64) {
 	if info, err := files.Stat(path); err == nil && info.Size >= bytes {
 		return
@@ -198,8 +199,8 @@ func keepRoom(files disk.FS, path string, bytes int64) {
 // Plan returns the plan that the node has adopted; nil while it is blank. It must not be modified.
 func (id *Record) Plan() *ostrakapb.BootstrapPlan { return id.plan }
 
-// Adopt makes a blank identity one that holds a plan. What counts from then on is the plan as it is stored: a node
-// that restarts must not find another than it had acted upon.
+// Adopt gives a blank Record a plan. It keeps the plan as decoded from its stored form, so that a restarted node finds
+// exactly the one that it acted on.
 func (id *Record) Adopt(plan *ostrakapb.BootstrapPlan) error {
 	data, err := protojson.Marshal(plan)
 	if err != nil {
@@ -226,7 +227,7 @@ func (id *Record) Holdings(m *shard.Map) map[shard.ID]Replica {
 	return all
 }
 
-// Voting are the replicas that may have voted, by group; none before the node is a member. m is the plan's map.
+// Voting returns the replicas that may have voted, by group; none before the node is a member. m is the plan's map.
 func (id *Record) Voting(m *shard.Map) map[shard.ID]shard.ReplicaID {
 	if id.Phase != Member {
 		return nil
@@ -238,7 +239,7 @@ func (id *Record) Voting(m *shard.Map) map[shard.ID]shard.ReplicaID {
 	return all
 }
 
-// Hold notes that the node holds a replica. Values are never changed, so the map is a new one.
+// Hold records that the node holds a replica. It copies the map, which earlier Records share.
 func (id *Record) Hold(group shard.ID, held Replica) {
 	next := maps.Clone(id.Replicas)
 	if next == nil {

@@ -19,7 +19,8 @@ func TestIdentityRefused(t *testing.T) {
 		"another cluster": `{"format": 1, "node": "n1", "phase": "member", "cluster_id": "c", "plan": {"cluster_id": "d"}}`,
 	} {
 		d := disk.NewMem()
-		if err := errors.Join(disk.MkdirAll(d, "data"), disk.WriteFileAtomic(d, "data/"+fileName, []byte(text))); err != nil {
+		if err := errors.Join(disk.MkdirAll(d, "data"),
+			disk.WriteFileAtomic(d, "data/"+fileName, []byte(text))); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := load(d, "data", shard.NodeID("n1")); !errors.Is(err, ErrDamaged) {

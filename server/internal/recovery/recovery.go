@@ -34,13 +34,14 @@ import (
 
 // Errors of a recovery.
 var (
-	// ErrImpossible: the directories are not those of nodes of one cluster, or hold too little.
+	// ErrImpossible means that the directories are not those of one cluster's nodes, or hold too little.
 	ErrImpossible = errors.New("recovery is not possible")
-	// ErrUnfinished: a recovery of the data directory was begun and not finished.
-	ErrUnfinished = errors.New("a recovery of this data directory was cut off: run `ostraka recover` with the same directories again")
+	// ErrUnfinished means that a recovery of the data directory was begun and not finished.
+	ErrUnfinished = errors.New("a recovery of this data directory was interrupted: " +
+		"run `ostraka recover` with the same directories again")
 )
 
-// recoveryFile is the note in a data directory that a recovery is under way.
+// recoveryFile marks a data directory in which a recovery is under way.
 const recoveryFile = "recovery.json"
 
 type recoveryNote struct {
@@ -49,11 +50,11 @@ type recoveryNote struct {
 	To     string `json:"to_cluster_id"`
 }
 
-// CheckFinished is asked before a node starts.
+// CheckFinished returns ErrUnfinished if a node must not start on a data directory.
 func CheckFinished(files disk.FS, dir string) error {
 	path := filepath.Join(dir, recoveryFile)
 	if _, err := files.Stat(path); err == nil {
-		return fmt.Errorf("%w: %s is there", ErrUnfinished, path)
+		return fmt.Errorf("%w (found %s)", ErrUnfinished, path)
 	}
 	return nil
 }
@@ -77,9 +78,9 @@ type RecoveredNode struct {
 
 // What a recovery may lose of a group.
 const (
-	// LossNone: a majority of its voters is here, so that all that was acknowledged is.
+	// LossNone: a majority of its voters survived, and with it every acknowledged write.
 	LossNone = "none"
-	// LossPossible: what others had acknowledged after the last entry here is lost.
+	// LossPossible: writes that only the lost replicas had are gone.
 	LossPossible = "possible"
 	// LossAll: no copy is here. It begins empty.
 	LossAll = "all"
@@ -89,23 +90,23 @@ const (
 type RecoveredGroup struct {
 	// Shard is 0 for the cluster's own state.
 	Shard uint32 `json:"shard"`
-	// Node and Replica go on with the group, as its only voter at first.
+	// Node and Replica name the replica that continues the group, at first as its only voter.
 	Node    string `json:"node"`
 	Replica uint64 `json:"replica,omitempty"`
-	// LastTerm and LastIndex are those of the last entry there, Written when it was made; absent where that is not known.
+	// LastTerm and LastIndex identify its last entry. Written is when that was appended, if known.
 	LastTerm  uint64     `json:"last_term"`
 	LastIndex uint64     `json:"last_index"`
 	Written   *time.Time `json:"written,omitempty"`
-	// Voters of the group, and how many of them are here and whole. A copy that may have lost its end, since its machine
-	// stopped with --sync interval, is used but not counted.
+	// Voters counts the group's voters, and VotersHere the intact ones among the survivors. A replica whose machine
+	// crashed under --sync interval may lack its last entries: it is used, but not counted.
 	Voters     int    `json:"voters"`
 	VotersHere int    `json:"voters_here"`
 	Loss       string `json:"loss"`
-	// Unusable says why copies that are here are no use.
+	// Unusable says why surviving replicas can't be used.
 	Unusable []string `json:"unusable,omitempty"`
 }
 
-// Recovery is a recovery in the making. Its data directories are locked until Close.
+// Recovery is a planned recovery. Its data directories are locked until Close.
 type Recovery struct {
 	Report RecoveryReport
 
@@ -128,9 +129,9 @@ type recoveryDir struct {
 	lock  *disk.FileLock
 }
 
-// Open looks at the data directories of stopped nodes, and says in Report what Run would do. It changes what they
-// hold no more than a start of the nodes does. With emptyShards, shards of which no copy is here begin empty; without, that
-// is an error. Errors: ErrImpossible, disk.ErrLocked for a node that runs, what opening a data directory can fail with.
+// Open inspects the data directories of stopped nodes and says in Report what Run would do. It changes them no more
+// than a start would. With emptyShards, shards without a surviving replica start empty; without, they are an error.
+// Errors: ErrImpossible, disk.ErrLocked for a running node, and those of opening a data directory.
 func Open(dirs []string, emptyShards bool, log *slog.Logger) (r *Recovery, err error) {
 	r = &Recovery{files: disk.OS{}, log: log, survivors: make(map[shard.ID]raftfsm.Survivor)}
 	defer func() {
@@ -156,7 +157,7 @@ func (r *Recovery) open(dir string) error {
 		return err
 	}
 	if id.Phase != identity.Member {
-		return fmt.Errorf("%w: the node is %s, and holds nothing", ErrImpossible, id.Phase)
+		return fmt.Errorf("%w: the node is %s and has no data", ErrImpossible, id.Phase)
 	}
 	d := &recoveryDir{dir: dir, id: id}
 	r.dirs = append(r.dirs, d)
@@ -171,8 +172,9 @@ func (r *Recovery) open(dir string) error {
 		return fmt.Errorf("%w: %w", identity.ErrDamaged, err)
 	}
 	d.held = id.Holdings(m)
-	d.disks, err = storage.Open(storage.Config{Dir: dir, FS: r.files, Logger: r.log.With("node", id.Node), StallMax: time.Minute,
-		Fatal: func(err error) { r.log.Error("the disk failed", "data_dir", dir, "error", err) }})
+	d.disks, err = storage.Open(storage.Config{Dir: dir, FS: r.files, Logger: r.log.With("node", id.Node),
+		StallMax: time.Minute,
+		Fatal:    func(err error) { r.log.Error("the disk failed", "data_dir", dir, "error", err) }})
 	return err
 }
 
@@ -192,7 +194,7 @@ func readNote(files disk.FS, dir string) (*recoveryNote, error) {
 	return &note, nil
 }
 
-// checkDirs wants different nodes of one cluster, and finds the ids of that and of the rebuilt one.
+// checkDirs requires distinct nodes of one cluster, and finds the old and the new cluster ID.
 func (r *Recovery) checkDirs() error {
 	if len(r.dirs) == 0 {
 		return fmt.Errorf("%w: no data directory is given", ErrImpossible)
@@ -208,11 +210,12 @@ func (r *Recovery) checkDirs() error {
 	seen := make(map[shard.NodeID]string)
 	for _, d := range r.dirs {
 		if other := seen[d.id.Node]; other != "" {
-			return fmt.Errorf("%w: %s and %s are both of node %s", ErrImpossible, other, d.dir, d.id.Node)
+			return fmt.Errorf("%w: %s and %s both belong to node %s", ErrImpossible, other, d.dir, d.id.Node)
 		}
 		seen[d.id.Node] = d.dir
 		if d.id.ClusterID != r.Report.ClusterID && d.id.ClusterID != r.Report.NewClusterID {
-			return fmt.Errorf("%w: %s is of cluster %s, another of cluster %s", ErrImpossible, d.dir, d.id.ClusterID, r.Report.ClusterID)
+			return fmt.Errorf("%w: %s belongs to cluster %s, another directory to %s", ErrImpossible, d.dir,
+				d.id.ClusterID, r.Report.ClusterID)
 		}
 		r.Report.Survivors = append(r.Report.Survivors, RecoveredNode{ID: string(d.id.Node), DataDir: d.dir})
 	}
@@ -226,8 +229,8 @@ type copyOf struct {
 	remains *raftfsm.Remains
 }
 
-// better tells whether a copy rather than another should go on: those that were not stopped for differing from their peers first, then
-// whole ones before those that were still being made, then by what Raft elects for.
+// better reports whether a replica is the better one to continue its group. Unfenced ones come first, then those that
+// had caught up, and then Raft's election rule decides.
 func (c *copyOf) better(than *copyOf) bool {
 	if fenced := c.replica.Fenced != ""; fenced != (than.replica.Fenced != "") {
 		return !fenced
@@ -238,7 +241,7 @@ func (c *copyOf) better(than *copyOf) bool {
 	return c.remains.Newer(than.remains)
 }
 
-// best finds the copy of a group that goes on; nil: there is none that can be used.
+// best finds the replica that continues a group; nil if none is usable.
 func (r *Recovery) best(group shard.ID) (best *copyOf, report RecoveredGroup, err error) {
 	report = RecoveredGroup{Shard: uint32(group), Loss: LossAll}
 	var here []*copyOf
@@ -286,14 +289,15 @@ func (r *Recovery) best(group shard.ID) (best *copyOf, report RecoveredGroup, er
 	return best, report, nil
 }
 
-// plan finds who goes on with each group, and the state of the rebuilt cluster.
+// plan chooses the replica that continues each group, and computes the state of the rebuilt cluster.
 func (r *Recovery) plan(emptyShards bool) error {
 	meta, report, err := r.best(shard.MetaGroup)
 	if err != nil {
 		return err
 	}
 	if meta == nil {
-		return fmt.Errorf("%w: no whole copy of the cluster's own state is here: %s", ErrImpossible, report.Unusable)
+		return fmt.Errorf("%w: no intact replica of the cluster's metadata was found: %s", ErrImpossible,
+			report.Unusable)
 	}
 	r.Report.Groups = append(r.Report.Groups, report)
 	r.survivors[shard.MetaGroup] = raftfsm.Survivor{Node: meta.dir.id.Node, Replica: meta.replica.ID}
@@ -303,7 +307,8 @@ func (r *Recovery) plan(emptyShards bool) error {
 	}
 	r.decided = state.ClusterID == r.Report.NewClusterID
 	if !r.decided && state.ClusterID != r.Report.ClusterID {
-		return fmt.Errorf("%w: the state is of cluster %s, the node of cluster %s", ErrImpossible, state.ClusterID, r.Report.ClusterID)
+		return fmt.Errorf("%w: the metadata belongs to cluster %s, the node to %s", ErrImpossible, state.ClusterID,
+			r.Report.ClusterID)
 	}
 	var nodes []shard.NodeID
 	for _, d := range r.dirs {
@@ -329,7 +334,8 @@ func (r *Recovery) plan(emptyShards bool) error {
 		case best != nil:
 			who = raftfsm.Survivor{Node: best.dir.id.Node, Replica: best.replica.ID}
 		case !emptyShards:
-			return fmt.Errorf("%w: no whole copy of shard %d is here %s; --empty-lost-shards lets it begin empty", ErrImpossible, s.ID, report.Unusable)
+			return fmt.Errorf("%w: no intact replica of shard %d was found %s; --empty-lost-shards starts it empty",
+				ErrImpossible, s.ID, report.Unusable)
 		default:
 			who = raftfsm.Survivor{Node: emptyHome(state.Map, s, nodes)}
 			report.Node = string(who.Node)
@@ -354,12 +360,13 @@ func (r *Recovery) newestReplica() (newest shard.ReplicaID) {
 	return newest
 }
 
-// decidedSurvivor is who goes on with a shard by the state of the rebuilt cluster.
+// decidedSurvivor returns the replica that the rebuilt cluster's state has chosen to continue a shard.
 func (r *Recovery) decidedSurvivor(s shard.Shard) (raftfsm.Survivor, error) {
 	who := raftfsm.Survivor{Node: s.Preferred}
 	d := r.dirOf(s.Preferred)
 	if d == nil {
-		return who, fmt.Errorf("%w: node %s goes on with shard %d, and its data directory is not given", ErrImpossible, who.Node, s.ID)
+		return who, fmt.Errorf("%w: node %s was chosen to continue shard %d: give its data directory too",
+			ErrImpossible, who.Node, s.ID)
 	}
 	for _, m := range s.Replicas {
 		if !m.Voter {
@@ -375,7 +382,7 @@ func (r *Recovery) decidedSurvivor(s shard.Shard) (raftfsm.Survivor, error) {
 	return who, nil
 }
 
-// emptyHome is the survivor that a shard begins anew on.
+// emptyHome returns the surviving node on which a shard starts empty.
 func emptyHome(m *shard.Map, s shard.Shard, nodes []shard.NodeID) shard.NodeID {
 	for _, n := range nodes {
 		if _, ok := m.ReplicaOn(s.ID, n); ok {
@@ -395,13 +402,13 @@ func (r *Recovery) Run() error {
 	return nil
 }
 
-// Steps are those of Run, in order. Each may be cut off, and repeated.
+// Steps returns the steps of Run, in order. Each may be interrupted and repeated.
 func Steps(r *Recovery) []func() error {
 	var steps []func() error
 	for _, d := range r.dirs {
 		steps = append(steps, func() error { return r.leaveNote(d) })
 	}
-	// Also where that is decided already: it may have been cut off before the old log, which names other members, was gone.
+	// Even if it is decided: the old log, which names other members, may still be there.
 	steps = append(steps, func() error {
 		who := r.survivors[shard.MetaGroup]
 		self := raftfsm.Member{Node: who.Node, Replica: who.Replica, Voter: true}
@@ -439,7 +446,7 @@ func (r *Recovery) recoverShard(s shard.Shard) error {
 	return raftfsm.RecoverShard(d.disks, s.ID, held, r.log)
 }
 
-// rebuildNode wipes what a node holds and doesn't go on with, and makes it a node of the rebuilt cluster.
+// rebuildNode wipes a node's replicas that do not continue, and makes it a member of the rebuilt cluster.
 func (r *Recovery) rebuildNode(d *recoveryDir) error {
 	plan := identity.PlanOf(r.state, d.id.Plan())
 	data, err := protojson.Marshal(plan)

@@ -21,8 +21,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// TestWipedNodeIsTakenBack: it gets fresh replicas in another life, a repeated bootstrap confirms what there is, and after
-// a restart it is what it was.
+// TestWipedNodeIsTakenBack: it gets fresh replicas in another life, a repeated bootstrap confirms what there is, and
+// after a restart it is what it was.
 func TestWipedNodeIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, req := startMembers(t)
@@ -76,7 +76,8 @@ func TestWipedNodeElsewhere(t *testing.T) {
 	})
 }
 
-// TestSilentPeersHoldNobodyUp: a blank node that seeks its cluster waits for those that don't answer once, not for one after the other.
+// TestSilentPeersHoldNobodyUp: a blank node that seeks its cluster waits for those that don't answer once, not for one
+// after the other.
 func TestSilentPeersHoldNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startBlank(t, 1)
@@ -92,7 +93,8 @@ func TestSilentPeersHoldNobodyUp(t *testing.T) {
 	})
 }
 
-// TestNotReadyWhileDamaged: whoever restarts nodes one after the other must not go on while a replica is damaged, or being replaced.
+// TestNotReadyWhileDamaged: whoever restarts nodes one after the other must not go on while a replica is damaged, or
+// being replaced.
 func TestNotReadyWhileDamaged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -111,14 +113,15 @@ func TestNotReadyWhileDamaged(t *testing.T) {
 		}
 		nodes[2].start()
 		soon(t, "it is ready again", func() bool { return nodes[1].ready() })
-		if now, _ := nodes[1].state().MemberOn(1, "n2"); now.Replica == held.Replica || !node.Host().Standing(1, now.Replica).Voter {
+		if now, _ := nodes[1].state().MemberOn(1, "n2"); now.Replica == held.Replica ||
+			!node.Host().Standing(1, now.Replica).Voter {
 			t.Errorf("it is ready with %+v, after %+v", now, held)
 		}
 	})
 }
 
-// TestEarlierLifeIsRefused: the directory that was lost turns up again, after the node was taken back without it. Nobody
-// speaks to it; it says so, and serves nothing.
+// TestEarlierLifeIsRefused: the directory that was lost turns up again, after the node was taken back without it.
+// Nobody speaks to it; it says so, and serves nothing.
 func TestEarlierLifeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -148,8 +151,8 @@ func TestEarlierLifeIsRefused(t *testing.T) {
 	})
 }
 
-// TestReplacedWhileAway: a node that was down while all its replicas were replaced finds out, though its own replica of the
-// meta group is a member of nothing any more, and begins the fresh ones.
+// TestReplacedWhileAway: a node that was down while all its replicas were replaced finds out, though its own replica of
+// the meta group is a member of nothing any more, and begins the fresh ones.
 func TestReplacedWhileAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -198,11 +201,15 @@ func TestReplacedWhileAway(t *testing.T) {
 func TestBlankStrangersAreNotTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
-		soon(t, "all are connected", func() bool { return nodes[0].node.hearsAll() && nodes[1].node.hearsAll() && nodes[2].node.hearsAll() })
+		soon(t, "all are connected", func() bool {
+			return nodes[0].node.connectedToAll() &&
+				nodes[1].node.connectedToAll() && nodes[2].node.connectedToAll()
+		})
 		epoch := nodes[0].state().Map.Epoch()
 		var strangers []*testNode
 		for i := range 4 {
-			strangers = append(strangers, newTestNode(t, nodes[0].network, fmt.Sprint("n", i+1), fmt.Sprint("stranger", i+1)))
+			strangers = append(strangers,
+				newTestNode(t, nodes[0].network, fmt.Sprint("n", i+1), fmt.Sprint("stranger", i+1)))
 		}
 		for _, s := range []*testNode{strangers[2], strangers[3]} { // n3, which is here, and n4
 			s.peers = []string{nodes[0].spec.GetAddress(), nodes[1].spec.GetAddress(), nodes[2].spec.GetAddress()}
@@ -214,12 +221,14 @@ func TestBlankStrangersAreNotTakenBack(t *testing.T) {
 		defer cancel()
 		for _, s := range []*testNode{strangers[2], strangers[3]} {
 			// Straight, without waiting for the two to find each other.
-			if err := lead.node.takeBack(ctx, part, part.host.Meta(), s.node.NodeID(), s.spec.GetAddress()); err == nil {
+			if err := lead.node.readmit(ctx, part, part.host.Meta(), s.node.NodeID(), s.spec.GetAddress()); err == nil {
 				t.Errorf("%s was taken back", s.spec.GetId())
 			}
 			// A plan that was made up does not get past a member either.
-			if _, err := (&membersService{node: nodes[2].node}).Rejoin(ctx, &ostrakapb.RejoinRequest{From: lead.node.handshake("n3"),
-				Plan: identity.PlanOf(part.state(), lead.node.identity.Load().Plan()), Incarnation: shard.NextLife(1)}); err == nil {
+			if _, err := (&membersService{node: nodes[2].node}).Rejoin(ctx,
+				&ostrakapb.RejoinRequest{From: lead.node.handshake("n3"),
+					Plan: identity.PlanOf(part.state(),
+						lead.node.identity.Load().Plan()), Incarnation: shard.NextLife(1)}); err == nil {
 				t.Error("a member took itself for blank")
 			}
 			if s.phase() != identity.Blank {
@@ -233,7 +242,8 @@ func TestBlankStrangersAreNotTakenBack(t *testing.T) {
 		nodes[2].stop()
 		lead = metaLeader(t, nodes[:2])
 		soon(t, "it is missed", func() bool { return !lead.node.transport.Stats()["n3"].Connected })
-		if err := lead.node.takeBack(ctx, part, lead.node.Host().Meta(), "n3", strangers[2].spec.GetAddress()); !errors.Is(err, errMayReturn) {
+		if err := lead.node.readmit(ctx, part, lead.node.Host().Meta(), "n3",
+			strangers[2].spec.GetAddress()); !errors.Is(err, errMayReturn) {
 			t.Errorf("in the place of one that was stopped just now: %v", err)
 		}
 		if now := nodes[0].state().Map.Epoch(); now != epoch {
@@ -242,7 +252,8 @@ func TestBlankStrangersAreNotTakenBack(t *testing.T) {
 	})
 }
 
-// TestStateOutlivesItsReplica: what a node knows of the cluster is known while its replica of the meta group begins again, or is replaced.
+// TestStateOutlivesItsReplica: what a node knows of the cluster is known while its replica of the meta group begins
+// again, or is replaced.
 func TestStateOutlivesItsReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -267,15 +278,16 @@ type oldBuild struct {
 }
 
 func (o *oldBuild) Hello(context.Context, *ostrakapb.Handshake) (*ostrakapb.HelloResponse, error) {
-	return &ostrakapb.HelloResponse{Self: &ostrakapb.Handshake{NodeId: o.id}, Phase: ostrakapb.NodePhase_NODE_PHASE_BLANK}, nil
+	return &ostrakapb.HelloResponse{Self: &ostrakapb.Handshake{NodeId: o.id},
+		Phase: ostrakapb.NodePhase_NODE_PHASE_BLANK}, nil
 }
 
 func (o *oldBuild) Status(context.Context, *ostrakapb.StatusRequest) (*ostrakapb.StatusResponse, error) {
 	return &ostrakapb.StatusResponse{Nodes: []*ostrakapb.NodeStatus{{Id: o.id, FormatLevelMax: o.level}}}, nil
 }
 
-// TestOldBuildsAreNotTakenBack: a node without data whose build can't read the cluster's state gets no new life, which it would refuse, and is left
-// alone for a while.
+// TestOldBuildsAreNotTakenBack: a node without data whose build can't read the cluster's state gets no new life, which
+// it would refuse, and is left alone for a while.
 func TestOldBuildsAreNotTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -299,9 +311,9 @@ func TestOldBuildsAreNotTakenBack(t *testing.T) {
 		soon(t, "it is refused for its build", func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			return errors.Is(lead.node.takeBack(ctx, part, part.host.Meta(), "n3", lost.spec.GetAddress()), ErrTooOld)
+			return errors.Is(lead.node.readmit(ctx, part, part.host.Meta(), "n3", lost.spec.GetAddress()), ErrTooOld)
 		})
-		if !lead.node.blanks.rests("n3") {
+		if !lead.node.blanks.backsOff("n3") {
 			t.Error("it is tried again at once")
 		}
 		if now := lead.state().Map.Epoch(); now != epoch {
@@ -320,8 +332,9 @@ func TestReportsAreChecked(t *testing.T) {
 		lead := metaLeader(t, nodes)
 		for _, from := range nodes {
 			held, _ := lead.state().MemberOn(1, from.node.NodeID())
-			_, err := (&membersService{node: lead.node}).Report(ctx, &ostrakapb.ReportRequest{From: from.node.handshake(lead.node.NodeID()), Group: 1,
-				Replica: uint64(held.Replica), Event: ostrakapb.ReplicaEvent_REPLICA_EVENT_LOST})
+			_, err := (&membersService{node: lead.node}).Report(ctx,
+				&ostrakapb.ReportRequest{From: from.node.handshake(lead.node.NodeID()), Group: 1,
+					Replica: uint64(held.Replica), Event: ostrakapb.ReplicaEvent_REPLICA_EVENT_LOST})
 			if !errors.Is(err, errNotLost) {
 				t.Errorf("from %s: %v", from.spec.GetId(), err)
 			}
@@ -332,8 +345,8 @@ func TestReportsAreChecked(t *testing.T) {
 	})
 }
 
-// TestMembersAreNotWiped: a replica that its group counts is not given up for a fresh one, though a leader had said that it is none:
-// another may have taken it in since. It goes on.
+// TestMembersAreNotWiped: a replica that its group counts is not given up for a fresh one, though a leader had said
+// that it is none: another may have taken it in since. It goes on.
 func TestMembersAreNotWiped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -341,7 +354,8 @@ func TestMembersAreNotWiped(t *testing.T) {
 		for _, n := range nodes {
 			part := n.node.membership.Load()
 			held, _ := part.state().MemberOn(1, n.node.NodeID())
-			if err := n.node.exchange(t.Context(), part, part.state(), 1, held.Replica, part.state().NextReplica); !errors.Is(err, errStillMember) {
+			if err := n.node.swapReplica(t.Context(), part, part.state(), 1, held.Replica,
+				part.state().NextReplica); !errors.Is(err, errStillMember) {
 				t.Errorf("%s: %v", n.node.NodeID(), err)
 			}
 			soon(t, "all vote again", func() bool { return allVote(nodes) })
@@ -350,7 +364,8 @@ func TestMembersAreNotWiped(t *testing.T) {
 	})
 }
 
-// fencing is a Cluster of which the first question waits for ask, and then has a replica here fenced, as the job may that compares replicas.
+// fencing is a Cluster of which the first question waits for ask, and then has a replica here fenced, as the job may
+// that compares replicas.
 type fencing struct {
 	*clusterView
 	begun, ask chan struct{}
@@ -372,7 +387,8 @@ func TestClosesBesideFencing(t *testing.T) {
 		nodes, _ := startMembers(t)
 		lead := metaLeader(t, nodes)
 		part := lead.node.membership.Load()
-		f := &fencing{clusterView: &clusterView{node: lead.node, part: part}, begun: make(chan struct{}), ask: make(chan struct{})}
+		f := &fencing{clusterView: &clusterView{node: lead.node, part: part}, begun: make(chan struct{}),
+			ask: make(chan struct{})}
 		part.host.SetCluster(f)
 		<-f.begun
 		node, ended := lead.node, make(chan struct{})
@@ -393,8 +409,8 @@ func TestClosesBesideFencing(t *testing.T) {
 	})
 }
 
-// TestLevelBeforeTheMetaGroup: a node that has just started, and whose meta group has no majority, knows its cluster's level: it may
-// have to lead a shard before it hears more.
+// TestLevelBeforeTheMetaGroup: a node that has just started, and whose meta group has no majority, knows its cluster's
+// level: it may have to lead a shard before it hears more.
 func TestLevelBeforeTheMetaGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, _ := startMembers(t)
@@ -418,7 +434,8 @@ func TestLevelBeforeTheMetaGroup(t *testing.T) {
 	})
 }
 
-// TestTakenBackWithoutRoom: a node that was taken back and can't hold its replicas ends, and says why. Nobody would tell it to begin again.
+// TestTakenBackWithoutRoom: a node that was taken back and can't hold its replicas ends, and says why. Nobody would
+// tell it to begin again.
 func TestTakenBackWithoutRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := disk.NewHooked(disk.NewMem(), func(op disk.Op, path string) error {

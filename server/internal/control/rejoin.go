@@ -18,65 +18,66 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// A node whose data directory is gone starts blank, under its old id:
+// A node that lost its data directory starts blank, under its old ID, and the cluster readmits it:
 //
-//	blank ◄──hello── the others, who can't hear it       It is met at its address, or says hello itself by --peers.
+//	blank ◄──hello── peers that miss it; or it greets them itself, through --peers
 //	  │
-//	  │       the meta group's leader: a new life of the node, with fresh ids for all its replicas, is committed
+//	  │       the meta leader commits a new generation of the node, with new IDs for all its replicas
 //	  ▼                                     │
-//	member ◄────────────rejoin──────────────┘            What it is told is the cluster as it stands from then on.
+//	member ◄────────────rejoin──────────────┘
 //	  │
-//	  └─ its replicas start empty; each group's leader removes the old one, takes in the fresh one, and gives it a vote
+//	  └─ its replicas start empty; each group's leader removes the old one, adds the new one and promotes it
 //
-// Should the one before it still be somewhere, perhaps cut off, it is of an earlier life: nobody speaks to it any more, and
-// its replicas are members of nothing.
+// The generation is the upper half of the incarnation (shard.Life). If the old data directory turns up again, peers
+// refuse its process, and its replicas are in no group.
 
-// blankNodes are nodes of the cluster that were met without data.
+// blankNodes tracks members of the cluster that were found without their data.
 type blankNodes struct {
 	mu sync.Mutex
 	at map[shard.NodeID]string
-	// silent are nodes that did not answer where they are known to be, while a blank one of their id did elsewhere.
+	// silent are nodes that do not answer at their known address, while a blank node with their ID does elsewhere.
 	silent map[shard.NodeID]silence
-	// resting are nodes that were taken back in vain.
-	resting map[shard.NodeID]rest
+	// retries are nodes whose readmission failed.
+	retries map[shard.NodeID]retry
 }
 
-// rest is until when a node is left alone, and how long that is in all.
-type rest struct {
+// retry is when a readmission may be tried again, and the backoff that led there.
+type retry struct {
 	until time.Time
 	pause time.Duration
 }
 
-// The pause between two attempts to take a node back doubles from restMin to restMax, which is shorter than silence is remembered.
+// The backoff between readmissions doubles up to backoffMax, which is less than the minute for which a silence is
+// remembered.
 const (
-	restMin = 2 * time.Second
-	restMax = 30 * time.Second
+	backoffMin = 2 * time.Second
+	backoffMax = 30 * time.Second
 )
 
-// rest has a node wait for the next attempt.
-func (b *blankNodes) rest(id shard.NodeID) {
+// backOff delays the next attempt to readmit a node.
+func (b *blankNodes) backOff(id shard.NodeID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.resting == nil {
-		b.resting = make(map[shard.NodeID]rest)
+	if b.retries == nil {
+		b.retries = make(map[shard.NodeID]retry)
 	}
-	pause := restMin
-	if last := b.resting[id]; time.Since(last.until) < restMax {
-		pause = min(2*last.pause, restMax)
+	pause := backoffMin
+	if last := b.retries[id]; time.Since(last.until) < backoffMax {
+		pause = min(2*last.pause, backoffMax)
 	}
-	b.resting[id] = rest{time.Now().Add(pause), pause}
+	b.retries[id] = retry{time.Now().Add(pause), pause}
 }
 
-func (b *blankNodes) rests(id shard.NodeID) bool {
+func (b *blankNodes) backsOff(id shard.NodeID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Now().Before(b.resting[id].until)
+	return time.Now().Before(b.retries[id].until)
 }
 
-// silence is when a node was first and last asked in vain.
+// silence is when a node first and last failed to answer.
 type silence struct{ since, last time.Time }
 
-// silentFor notes that a node does not answer, and returns for how long it has not. Nobody having asked for a minute, it begins anew.
+// silentFor records that a node does not answer, and returns for how long it has not. A gap of a minute resets that.
 func (b *blankNodes) silentFor(id shard.NodeID) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -120,7 +121,7 @@ func (n *Node) meetBlank(id shard.NodeID, address string) {
 	n.blanks.at[id] = address
 }
 
-// takeBlanks returns those that were met since the last call.
+// take returns the nodes that were found since the last call.
 func (b *blankNodes) take() map[shard.NodeID]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -129,47 +130,50 @@ func (b *blankNodes) take() map[shard.NodeID]string {
 	return met
 }
 
-// takeBackAll takes back every node that was met without data, if this one leads the meta group.
-func (n *Node) takeBackAll(part *membership) {
+// readmitAll readmits every node that was found without its data, if this one leads the meta group.
+func (n *Node) readmitAll(part *membership) {
 	met := n.blanks.take()
 	meta := part.host.Meta()
 	if len(met) == 0 || meta == nil || !meta.IsLeader() || n.draining.Load() {
 		return
 	}
 	for id, address := range met {
-		if n.blanks.rests(id) {
+		if n.blanks.backsOff(id) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(n.ctx, 5*time.Second)
-		if err := n.takeBack(ctx, part, meta, id, address); err != nil && n.ctx.Err() == nil {
-			n.cfg.Logger.Warn("a node that lost its data was not taken back yet", "lost", id, "address", address, "error", err)
+		if err := n.readmit(ctx, part, meta, id, address); err != nil && n.ctx.Err() == nil {
+			n.cfg.Logger.Warn("cannot readmit a node that lost its data yet", "peer", id, "address", address, "error",
+				err)
 		}
 		cancel()
 	}
 }
 
 var (
-	// errStillHere: a node without data has the id of one that is connected.
-	errStillHere = errors.New("the node of that id is here, with its data")
-	// errMayReturn: it has the id of one that has been silent for a moment only.
-	errMayReturn = errors.New("the node of that id may only be restarting, with its data")
+	// errStillHere means that a blank node has the ID of a running member.
+	errStillHere = errors.New("a node with that ID is running, with its data")
+	// errMayReturn means that it has the ID of a member that has been unreachable only briefly.
+	errMayReturn = errors.New("the node with that ID may only be restarting")
 )
 
-// awayElections times the election timeout is how long a node must not have answered before a blank one at another address takes its
-// place: else somebody who starts a node with the id of another by mistake would get that one's place at its next restart.
+// awayElections times the election timeout is how long a node must be unreachable before a blank one at another address
+// may take its place. Otherwise a node started with a wrong ID would displace its namesake at the next restart.
 const awayElections = 20
 
-func (n *Node) takeBack(ctx context.Context, part *membership, meta *raftfsm.Meta, id shard.NodeID, address string) error {
+func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta, id shard.NodeID,
+	address string) error {
 	if id == n.NodeID() || n.transport.Stats()[id].Connected {
 		n.blanks.answers(id)
 		return errStillHere
 	}
-	// A connection may be down for a moment. Who is where he was, and has his data, is not lost.
+	// A connection may be down for a moment. A node that answers at its address with its data is not lost.
 	if known, ok := n.book.address(id); ok && known != address {
 		asked, cancel := context.WithTimeout(ctx, time.Second)
 		answer, err := n.hello(asked, known, "")
 		cancel()
-		if self := answer.GetSelf(); err == nil && self.GetNodeId() == string(id) && self.GetClusterId() == n.ClusterID() {
+		if self := answer.GetSelf(); err == nil && self.GetNodeId() == string(id) &&
+			self.GetClusterId() == n.ClusterID() {
 			n.blanks.answers(id)
 			return errStillHere
 		}
@@ -179,7 +183,7 @@ func (n *Node) takeBack(ctx context.Context, part *membership, meta *raftfsm.Met
 			return errMayReturn
 		}
 	}
-	// Asked once more: what it is to be told is worth a new life only if it is there to hear it.
+	// A new generation is worth committing only if the node is still there to be told.
 	answer, err := n.hello(ctx, address, id)
 	switch {
 	case err != nil:
@@ -193,12 +197,12 @@ func (n *Node) takeBack(ctx context.Context, part *membership, meta *raftfsm.Met
 	if !ok {
 		return transport.ErrStranger
 	}
-	if err := n.allSpared(ctx, part.state(), id); err != nil {
+	if err := n.checkAllSpare(ctx, part.state(), id); err != nil {
 		return err
 	}
-	// Each life takes fresh ids for good, and a build that can't read the cluster's state would refuse it again and again.
+	// Each generation uses up replica IDs, and a build that can't read the cluster's state would refuse every one.
 	if err := n.checkBuild(ctx, part.state(), id, address); err != nil {
-		n.blanks.rest(id)
+		n.blanks.backOff(id)
 		return err
 	}
 	state, err := meta.Rejoin(ctx, id, address, known.Incarnation)
@@ -206,20 +210,22 @@ func (n *Node) takeBack(ctx context.Context, part *membership, meta *raftfsm.Met
 		return err
 	}
 	n.book.learnMap(state.Map)
-	reborn, _ := state.Map.Node(id)
-	n.cfg.Logger.Info("a node lost its data; it is taken back, with fresh replicas", "lost", id, "address", address, "life", shard.Life(reborn.Incarnation))
-	req := &ostrakapb.RejoinRequest{From: n.handshake(id), Plan: identity.PlanOf(state, n.identity.Load().Plan()), Incarnation: reborn.Incarnation}
+	readmitted, _ := state.Map.Node(id)
+	n.cfg.Logger.Info("readmitting a node that lost its data, with new replicas", "peer", id, "address", address,
+		"generation", shard.Life(readmitted.Incarnation))
+	req := &ostrakapb.RejoinRequest{From: n.handshake(id), Plan: identity.PlanOf(state, n.identity.Load().Plan()),
+		Incarnation: readmitted.Incarnation}
 	err = n.withConn(address, func(conn *grpc.ClientConn) error {
 		_, err := ostrakapb.NewMembersClient(conn).Rejoin(ctx, req)
 		return err
 	})
 	if err != nil {
-		n.blanks.rest(id)
+		n.blanks.backOff(id)
 	}
 	return err
 }
 
-// checkBuild is nil if a node without data has a build that can take part in this cluster.
+// checkBuild returns nil if a blank node's build supports the cluster's format level.
 func (n *Node) checkBuild(ctx context.Context, state *raftfsm.ClusterState, id shard.NodeID, address string) error {
 	var level uint32
 	err := n.withConn(address, func(conn *grpc.ClientConn) (err error) {
@@ -227,27 +233,28 @@ func (n *Node) checkBuild(ctx context.Context, state *raftfsm.ClusterState, id s
 		return err
 	})
 	if err == nil && level < state.FormatLevel {
-		err = fmt.Errorf("%w: %s supports format level %d, the cluster is at %d: start it with a newer build", ErrTooOld, id, level, state.FormatLevel)
+		err = fmt.Errorf("%w: %s supports format level %d, the cluster is at %d: start it with a newer build",
+			ErrTooOld, id, level, state.FormatLevel)
 	}
 	return err
 }
 
-// allSpared is nil if every group can do without the replicas that a node had. Its disk may only not have been mounted, and once another life has
-// begun its operator is told to remove what is on it: that must not be what is left of a shard.
-func (n *Node) allSpared(ctx context.Context, state *raftfsm.ClusterState, id shard.NodeID) error {
+// checkAllSpare returns nil if every group keeps its quorum without a node's replicas. The node's disk may merely be
+// unmounted, and after a readmission its operator is told to wipe it: it must not hold the last copy of a shard.
+func (n *Node) checkAllSpare(ctx context.Context, state *raftfsm.ClusterState, id shard.NodeID) error {
 	var asking errgroup.Group
 	for _, group := range state.GroupsOn(id) {
 		held, _ := state.MemberOn(group, id)
-		asking.Go(func() error { return n.spared(ctx, state, group, held.Replica) })
+		asking.Go(func() error { return n.checkSpare(ctx, state, group, held.Replica) })
 	}
 	return asking.Wait()
 }
 
-// errNotBlank: only a node that holds nothing is taken back.
+// errNotBlank refuses to readmit a node that has data.
 var errNotBlank = fmt.Errorf("%w: the node holds data", ErrAlreadyMember)
 
-// rejoin makes this blank node a member in a new life. ctx is the caller's: if it has given up, the life may not be the
-// newest any more.
+// rejoin makes this blank node a member in a new generation. ctx is the caller's: if that has given up, it may have
+// committed a newer generation since.
 func (n *Node) rejoin(ctx context.Context, req *ostrakapb.RejoinRequest) error {
 	plan, life := req.GetPlan(), req.GetIncarnation()
 	if err := checkPlan(plan, n.NodeID()); err != nil {
@@ -284,15 +291,17 @@ func (n *Node) rejoin(ctx context.Context, req *ostrakapb.RejoinRequest) error {
 		return err
 	}
 	n.book.setSelf(n.advertisedAddress(), n.Incarnation())
-	n.cfg.Logger.Info("the cluster has taken this node back; its replicas begin empty", "cluster", plan.GetClusterId(), "incarnation", n.Incarnation())
+	n.cfg.Logger.Info("rejoined the cluster; replicas start empty and catch up", "cluster", plan.GetClusterId(),
+		"incarnation", n.Incarnation())
 	if err = n.join(n.identity.Load().Plan()); err != nil && !n.closed {
-		n.cfg.Fatal(fmt.Errorf("the cluster has taken this node back, but it can't begin: %w", err)) // as at a start: nobody would try again
+		n.cfg.Fatal(fmt.Errorf("rejoined the cluster, but cannot start: %w",
+			err)) // as at a start: nobody would try again
 	}
 	return err
 }
 
-// seekCluster is what a blank node does that was given --peers: it says hello to them, and to whom they know, for one of
-// them may lead a cluster that this node was a part of. It waits for none before it greets the others.
+// seekCluster has a blank node greet its --peers and the nodes that they know, all at once: one of them may lead a
+// cluster that it was a member of.
 func (n *Node) seekCluster() {
 	const targetsMax = 64
 	var (
@@ -313,7 +322,7 @@ func (n *Node) seekCluster() {
 			defer cancel()
 			answer, err := n.hello(ctx, address, "")
 			if err != nil {
-				n.cfg.Logger.Debug("no answer to hello", "address", address, "error", err)
+				n.cfg.Logger.Debug("peer did not answer", "address", address, "error", err)
 				return
 			}
 			for _, other := range answer.GetNodes() {
@@ -339,14 +348,15 @@ func (n *Node) outlived(id shard.NodeID, incarnation uint64) bool {
 	return ok && shard.Life(incarnation) < shard.Life(known.Incarnation)
 }
 
-// learnOfSelf hears what another node of the cluster knows of this one.
+// learnOfSelf notices when a peer knows a later generation of this node.
 func (n *Node) learnOfSelf(self *ostrakapb.MapNode) {
 	if shard.NodeID(self.GetId()) != n.NodeID() || shard.Life(self.GetIncarnation()) <= shard.Life(n.Incarnation()) {
 		return
 	}
 	if !n.superseded.Swap(true) {
 		n.reportReadiness(false, "")
-		n.cfg.Logger.Error("the cluster has gone on with another life of this node; what is in the data directory is out of date: "+
-			"stop the node, remove the directory, and start it again", "life_here", shard.Life(n.Incarnation()), "life_there", shard.Life(self.GetIncarnation()))
+		n.cfg.Logger.Error("this node was replaced, and its data directory is out of date: "+
+			"stop the node, remove the directory, and start it again",
+			"own_generation", shard.Life(n.Incarnation()), "cluster_generation", shard.Life(self.GetIncarnation()))
 	}
 }
