@@ -125,15 +125,15 @@ check-compare: $(BIN)/staticcheck ## lint and test the bench/compare module
 
 MEMORY ?=
 bench-memory: build ## measure memory, restarts and snapshots (10 min): MEMORY='-only store'
-	go run ./bench/memory -binary $(CURDIR)/ostraka $(MEMORY)
+	go run ./bench/measure memory -binary $(CURDIR)/ostraka $(MEMORY)
 
 bench-expiry: build ## measure latency while a million keys expire at once (7 min)
-	go run ./bench/expiry -binary $(CURDIR)/ostraka
+	go run ./bench/measure expiry -binary $(CURDIR)/ostraka
 
 OVERLOAD ?=
 bench-overload: build ## measure up to tenfold overload (5 min): OVERLOAD='-loads writes'
 	mkdir -p data
-	go run ./bench/overload -binary $(CURDIR)/ostraka -json data/overload.json -plot data/overload.svg $(OVERLOAD)
+	go run ./bench/measure overload -binary $(CURDIR)/ostraka -json data/overload.json -plot data/overload.svg $(OVERLOAD)
 
 MINUTES ?= 5
 SEED ?= 0
