@@ -68,7 +68,8 @@ type Result struct {
 var ErrExpired = errors.New("the lease ran out before the command could start")
 
 // Run runs a command, forwards this process's signals to it, and returns when all of its processes have exited. After
-// an error the command has not run. ctx can only prevent the start. The program must call [Main] first in main.
+// an error no process of the command is running. ctx can only prevent the start. The program must call [Main] first
+// in main.
 func Run(ctx context.Context, c Command, lease Lease) (Result, error) {
 	signals := make(chan os.Signal, 16)
 	notify(signals, forwarded...)
@@ -198,7 +199,7 @@ func (h *holder) relay(signals <-chan os.Signal, stop <-chan struct{}) {
 		w.start()
 	}
 	defer w.stop()
-	poll := time.NewTicker(max(h.command.Warning/4, time.Millisecond))
+	poll := time.NewTicker(pollInterval(h.command.Warning))
 	defer poll.Stop()
 	lost := h.lease.Done()
 	var deadline time.Time
@@ -217,7 +218,6 @@ func (h *holder) relay(signals <-chan os.Signal, stop <-chan struct{}) {
 				h.link.send(order{Deadline: instantOf(soon)})
 			}
 		case <-poll.C:
-			_ = h.guard.Process.Signal(syscall.SIGCONT) // a stopped guard would enforce nothing
 			if next := h.lease.Deadline(); lost != nil && next.After(deadline) {
 				deadline = next
 				h.link.send(order{Deadline: instantOf(next)})
@@ -225,6 +225,9 @@ func (h *holder) relay(signals <-chan os.Signal, stop <-chan struct{}) {
 		}
 	}
 }
+
+// pollInterval is short enough that a delay by it leaves most of the warning.
+func pollInterval(warning time.Duration) time.Duration { return max(warning/4, time.Millisecond) }
 
 // killAll kills the guard and all that it has left to this process, and waits until they are gone.
 func (h *holder) killAll(t tree) {

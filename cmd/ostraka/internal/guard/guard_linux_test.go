@@ -274,10 +274,11 @@ func TestNoProcessSurvivesTheGuard(t *testing.T) {
 	j := newJob(t, family)
 	j.startHolder(false)
 	j.awaitFamily()
-	j.send(syscall.SIGSTOP, "guard")
-	j.await("the holder to continue the guard", func() bool { return !j.stopped("guard") })
 	j.send(syscall.SIGKILL, "guard")
-	j.expectResult(Result{Code: 137, GuardDied: true})
+	got := j.awaitFile("result") // the guard may not have reported the start yet
+	if got != fmt.Sprintf("%+v", Result{Code: 137, GuardDied: true}) && !strings.Contains(got, "died while starting") {
+		t.Errorf("result: %s", got)
+	}
 	if !j.familyIsGone() {
 		t.Error("Run returned while processes were running")
 	}
@@ -312,6 +313,16 @@ func TestNoProcessSurvivesAStoppedHolder(t *testing.T) {
 	if got := j.awaitFile("result"); !strings.Contains(got, "Expired:true") {
 		t.Errorf("result: %s", got)
 	}
+}
+
+func TestNoProcessSurvivesAStoppedGuard(t *testing.T) {
+	j := newJob(t, family)
+	j.write("ttl", shortTTL)
+	j.startHolder(false)
+	j.awaitFamily()
+	j.send(syscall.SIGSTOP, "holder")
+	j.send(syscall.SIGSTOP, "guard")
+	j.await("the end of all processes", j.familyIsGone)
 }
 
 func TestJobControl(t *testing.T) {

@@ -70,6 +70,7 @@ func (s *supervisor) startCommand() error {
 	if _, err := adoptOrphans(); err != nil {
 		return err
 	}
+	resistStop(pollInterval(s.start.Warning))
 	command := exec.Command(s.start.Args[0], s.start.Args[1:]...)
 	command.Env = s.start.Env
 	command.Stdin, command.Stdout, command.Stderr = os.Stdin, os.Stdout, os.Stderr

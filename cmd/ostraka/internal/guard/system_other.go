@@ -5,6 +5,7 @@ package guard
 import (
 	"os"
 	"syscall"
+	"time"
 )
 
 const adoptsOrphans = false
@@ -16,5 +17,7 @@ func executable() (string, error) { return os.Executable() }
 func setProcessName() {}
 
 func dieWithParent(*syscall.SysProcAttr) {}
+
+func resistStop(time.Duration) {}
 
 func descendants([]process) []process { return nil }

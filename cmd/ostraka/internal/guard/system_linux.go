@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"os/signal"
 	"slices"
 	"strconv"
 	"syscall"
+	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -28,6 +31,25 @@ func executable() (string, error) { return "/proc/self/exe", nil }
 func setProcessName() { _ = os.WriteFile("/proc/self/comm", []byte(processName), 0) }
 
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
+
+// resistStop has the kernel send this process SIGCONT at intervals, so that not even SIGSTOP keeps it from enforcing a
+// deadline. It does nothing if no timer can be created. See timer_create(2).
+func resistStop(interval time.Duration) {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGCONT) // the kernel suspends a timer whose signal is ignored
+	event := struct {
+		_      uintptr
+		signal int32
+		_      [64]byte // the rest of struct sigevent; zero means SIGEV_SIGNAL
+	}{signal: int32(syscall.SIGCONT)}
+	var id int32
+	_, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_MONOTONIC,
+		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&id)))
+	if errno == 0 {
+		every := unix.NsecToTimespec(int64(interval))
+		spec := unix.ItimerSpec{Interval: every, Value: every}
+		_, _, _ = unix.Syscall6(unix.SYS_TIMER_SETTIME, uintptr(id), 0, uintptr(unsafe.Pointer(&spec)), 0, 0, 0)
+	}
+}
 
 // descendants lists this process's descendants, parents first, without the subtrees of those in except.
 func descendants(except []process) []process {
