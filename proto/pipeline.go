@@ -9,9 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The messages of KV.Pipeline, written and read without reflection: their frame always, and inside it the operations that
-// make up nearly all traffic, Get and Set, with their results. Everything else goes through package proto, and so does
-// what a writer of another kind may have put together unusually. Tests hold both ways to what package proto does.
+// This file writes and reads the messages of KV.Pipeline without reflection: their envelope always, and inside it Get
+// and Set with their results, which are nearly all traffic. Everything else, and any unusual encoding, goes through
+// package proto. A field that is added to one of these messages must be added here: pipelinefields_test.go takes the
+// fields from the descriptors, and fails until it is.
 
 // Field numbers of kv.proto.
 const (
@@ -33,9 +34,9 @@ const (
 )
 
 // errUnusual is met by the fast ways where only package proto knows what it means.
-var errUnusual = errors.New("not in the usual form")
+var errUnusual = errors.New("unusual encoding")
 
-var errFieldNumber = errors.New("a field's number is out of range")
+var errFieldNumber = errors.New("field number out of range")
 
 // fields walks through the fields of a message.
 type fields struct{ rest []byte }
@@ -273,7 +274,7 @@ func readCall(b []byte) (c Call, err error) {
 			c.TimeoutMicros = int64(number)
 		case field == callOp && kind == protowire.BytesType:
 			if c.Op != nil {
-				return c, fmt.Errorf("pipeline call: op stands twice: %w", errUnusual)
+				return c, fmt.Errorf("pipeline call: duplicate field op: %w", errUnusual)
 			}
 			c.Op = bytes
 		}
@@ -506,7 +507,7 @@ func readAnswer(b []byte) (number uint64, result []byte, err error) {
 			number = v
 		case field == answerResult && kind == protowire.BytesType:
 			if result != nil {
-				return 0, nil, fmt.Errorf("pipeline answer: result stands twice: %w", errUnusual)
+				return 0, nil, fmt.Errorf("pipeline answer: duplicate field result: %w", errUnusual)
 			}
 			result = bytes
 		}

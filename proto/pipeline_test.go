@@ -14,7 +14,7 @@ func header() *Header {
 	return &Header{Epoch: 9, ClientId: bytes.Repeat([]byte{7}, 16), Request: 1 << 40, LowestUnanswered: 300, Attempt: math.MaxUint32, Undone: true}
 }
 
-// sampleOps has every kind, with all fields and with none.
+// sampleOps combines fields, and seeds the fuzz targets. pipelinefields_test.go tries every field by itself.
 func sampleOps() []*Op {
 	key, value := []byte("key"), bytes.Repeat([]byte("v"), 200)
 	return []*Op{
@@ -111,20 +111,7 @@ func TestAnswersBothWays(t *testing.T) {
 	for i, result := range sampleResults() {
 		number := uint64(i * 1000)
 		want.Answers = append(want.Answers, &PipelineAnswer{Number: number, Result: result})
-		var err error
-		switch r := result.Result.(type) {
-		case *OpResult_Get:
-			hand = AppendGetAnswer(hand, number, r.Get)
-			continue
-		case *OpResult_Set:
-			if r.Set.Previous == nil {
-				hand = AppendSetAnswer(hand, number, r.Set.Done, r.Set.Version)
-				continue
-			}
-		}
-		if hand, err = AppendAnswer(hand, number, result); err != nil {
-			t.Fatal(err)
-		}
+		hand = appendByHand(t, hand, want.Answers[i])
 	}
 	hand = AppendDraining(hand)
 	read := new(PipelineResponse)

@@ -146,7 +146,7 @@ func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	case proto.Message:
 		return encodeMessage(v, Buffers)
 	}
-	return nil, fmt.Errorf("%T is no message", v)
+	return nil, fmt.Errorf("%T is not a protobuf message", v)
 }
 
 func encodeMessage(m proto.Message, buffers mem.BufferPool) (mem.BufferSlice, error) {
@@ -180,5 +180,5 @@ func (Codec) Unmarshal(data mem.BufferSlice, v any) error {
 		defer whole.Free()
 		return proto.Unmarshal(whole.ReadOnlyData(), v)
 	}
-	return fmt.Errorf("%T is no message", v)
+	return fmt.Errorf("%T is not a protobuf message", v)
 }
