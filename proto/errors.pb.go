@@ -28,50 +28,53 @@ const (
 	Reason_REASON_UNSPECIFIED Reason = 0
 	// The node does not belong to a cluster yet: run `ostraka cluster bootstrap`.
 	Reason_REASON_NOT_BOOTSTRAPPED Reason = 1
-	// This replica is not its shard's leader; leader_node and leader_address name it where known.
+	// This replica is not its shard's leader. leader_node and leader_address name the leader if it is known.
 	Reason_REASON_NOT_LEADER Reason = 2
 	// This node holds no replica of the key's shard, or the shard no longer owns the slot: fetch the map.
 	Reason_REASON_STALE_EPOCH Reason = 3
-	// The shard has no leader that could serve at the moment: an election, or a majority is away.
+	// The shard cannot serve right now, for example during an election or without a quorum. Retry.
 	Reason_REASON_NO_LEADER Reason = 4
-	// A queue is full or the node is draining: retry after retry_after_ms, best elsewhere.
+	// The node is overloaded or out of disk space (REASON_OVERLOADED), or is shutting down (REASON_DRAINING). Retry
+	// after retry_after_ms, on another node if possible.
 	Reason_REASON_OVERLOADED Reason = 5
 	Reason_REASON_DRAINING   Reason = 6
-	// The write was handed to the log, and whether it was committed is not known.
+	// The write was proposed, and it is not known whether it was committed.
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 7
 	// A key, value, message or batch is over a limit: limit, limit_max and limit_got say which.
 	Reason_REASON_LIMIT Reason = 8
-	// A field is missing or contradicts another: field names it.
+	// A field is missing, out of range or in conflict with another. field names it.
 	Reason_REASON_INVALID Reason = 9
-	// increment met a value that is not a decimal int64.
+	// Increment found a value that is not a decimal int64.
 	Reason_REASON_NOT_INTEGER Reason = 10
-	// increment would leave the range of int64.
+	// Increment would overflow int64.
 	Reason_REASON_OVERFLOW Reason = 11
-	// Bootstrap met a node that belongs to a cluster, or to another plan.
+	// Bootstrap found a node that belongs to a cluster, or to another bootstrap plan.
 	Reason_REASON_ALREADY_MEMBER Reason = 12
-	// Nodes of different clusters met, or a node answered under another id than expected.
+	// The node belongs to another cluster than the caller expects, or has another node ID.
 	Reason_REASON_WRONG_CLUSTER Reason = 13
-	// The deadline passed before the work was handed to the log: it is not done.
+	// The deadline passed before the request was proposed. It was not applied.
 	Reason_REASON_DEADLINE Reason = 14
 	// The request needs a feature or format level that this node or cluster does not have.
 	Reason_REASON_UNSUPPORTED Reason = 15
-	// The shard does not know the write's session, or not any more: this sending was not done. A new session may be born at
-	// shard_time_ms, under which the write can be sent unless an earlier sending may have been done.
+	// The shard does not know the write's session, or has forgotten it. This attempt was not applied. A new session
+	// can start at shard_time_ms; the write may be retried in it unless an earlier attempt may have been applied.
 	Reason_REASON_SESSION_UNKNOWN Reason = 16
-	// This sending was not done; the shard does not know any more whether an earlier one was.
+	// This attempt was not applied, and the shard no longer knows whether an earlier one was.
 	Reason_REASON_RESULT_FORGOTTEN Reason = 17
-	// The changes that a watch needs are not held any more: begin again from what is there now.
+	// The changes that a watch needs are no longer kept. Read the current state, and start a new watch.
 	Reason_REASON_COMPACTED Reason = 20
-	// A node that holds a replica of the shard is over its memory limit, and the write would take more: node names it, limit_max
-	// and limit_got are its limit and what it uses, in bytes. Deletes, reads and what takes no more go on.
+	// The write needs more memory, and a node with a replica of the shard is over its memory limit. node names it;
+	// limit_max and limit_got are its limit and its use in bytes. Reads, deletes and writes that need no more memory
+	// still work.
 	Reason_REASON_MEMORY Reason = 24
-	// The key that a write was to be attached to is missing or expired.
+	// The lease that a write names does not exist or has expired.
 	Reason_REASON_NO_LEASE Reason = 28
-	// The keys of an atomic batch are of different slots: keys names two of them.
+	// The keys of an atomic batch are in different slots. keys names two of them.
 	Reason_REASON_CROSS_SLOT Reason = 32
-	// The replica can't show that its state is as new as the read demands: ask the leader.
+	// The replica cannot confirm that its state is as new as the read requires. Ask the leader. From the leader, it
+	// means that the shard has never reached the required version or index.
 	Reason_REASON_TOO_OLD Reason = 40
-	// The moment that a ScanView shows is not held any more: begin again.
+	// The snapshot of a ScanView has expired or was dropped. Restart the scan.
 	Reason_REASON_VIEW_LOST Reason = 90
 )
 
@@ -158,14 +161,14 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_errors_proto_rawDescGZIP(), []int{0}
 }
 
-// Outcome keeps the two kinds of failed writes apart.
+// Outcome says whether a failed write may have been applied.
 type Outcome int32
 
 const (
 	Outcome_OUTCOME_UNSPECIFIED Outcome = 0
-	// Nothing was changed, and nothing will be: safe to send again.
+	// Nothing was changed, and nothing will be. It is safe to retry.
 	Outcome_OUTCOME_NOT_DONE Outcome = 1
-	// The write may have been done, or may yet be.
+	// The write may have been applied, or may still be.
 	Outcome_OUTCOME_UNKNOWN Outcome = 2
 )
 
@@ -229,7 +232,7 @@ type ErrorDetail struct {
 	Message string `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
 	// With REASON_SESSION_UNKNOWN: the shard's time in milliseconds.
 	ShardTimeMs int64 `protobuf:"varint,13,opt,name=shard_time_ms,json=shardTimeMs,proto3" json:"shard_time_ms,omitempty"`
-	// The node that the error is about, where it is not the answering one's place in the cluster.
+	// The node that the error is about, if that is not the answering node.
 	Node string `protobuf:"bytes,20,opt,name=node,proto3" json:"node,omitempty"`
 	// With REASON_CROSS_SLOT: two keys of different slots.
 	Keys          [][]byte `protobuf:"bytes,32,rep,name=keys,proto3" json:"keys,omitempty"`

@@ -26,8 +26,8 @@ type ReadLevel int32
 const (
 	// Sees every write acknowledged before the read began.
 	ReadLevel_READ_LEVEL_LINEARIZABLE ReadLevel = 0
-	// The same, as long as the clocks of nodes run at nearly the same rate: a leader that holds a lease asks no other node. One that
-	// holds none, as by default, reads as above.
+	// Linearizable as long as the nodes' clocks run at nearly the same rate: a leader that holds a leader lease asks
+	// no other node. Without a lease, which is the default, it is the same as READ_LEVEL_LINEARIZABLE.
 	ReadLevel_READ_LEVEL_LEASE ReadLevel = 1
 	// Some past state, from any replica.
 	ReadLevel_READ_LEVEL_STALE ReadLevel = 2
@@ -74,31 +74,33 @@ func (ReadLevel) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{0}
 }
 
-// Header travels with every request. Within a Batch the batch's header gives epoch and client_id for all, and each
-// operation's own header the rest.
+// Header is optional in every request. In a Batch or Pipeline, the message's header gives epoch and client_id, and
+// each operation's own header gives the rest.
 //
-// A write that names a session is done once, however often it is sent: while the shard knows what an earlier sending came
-// to, it answers that again. A session is one client's with one shard; it needs no opening but to learn when it is born. Writes
-// without one are done each time that they come.
+// A write in a session is applied at most once, however often it is retried: as long as the shard remembers the
+// result, a retry returns it. A session is between one client and one shard. To start one, the client only needs
+// the shard's time (see open_session). A write without a session is applied each time that it arrives.
 type Header struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Epoch of the map by which the caller routed; 0: it has none.
+	// Epoch of the shard map that the caller routed by; 0 if it has none.
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// Identity of the client, 16 bytes, drawn once per client; empty: no session.
+	// Client ID: 16 random bytes, chosen once per client. Empty means no session.
 	ClientId []byte `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	// Number of this write, counted from 1 within the session; the same on every attempt.
+	// Request ID of this write, counted from 1 within the session. A retry uses the same one.
 	Request uint64 `protobuf:"varint,3,opt,name=request,proto3" json:"request,omitempty"`
-	// The lowest request number the client still waits for in the session, at most request: records below it can be dropped.
+	// The lowest request ID of the session that the client still waits for; at most request. The shard may forget the
+	// results of lower ones.
 	LowestUnanswered uint64 `protobuf:"varint,4,opt,name=lowest_unanswered,json=lowestUnanswered,proto3" json:"lowest_unanswered,omitempty"`
-	// 1 for the first sending, counted up by retries; 0 counts as 1.
+	// 1 for the first attempt, incremented by each retry. 0 counts as 1.
 	Attempt uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// The shard's time in milliseconds when the session began, as ErrorDetail or LeaderHint told it; 0: the write has no
-	// session. With client_id it names the session for ever. Needs format level 2.
+	// The shard's time in milliseconds at the start of the session, from an ErrorDetail or LeaderHint. Together with
+	// client_id it identifies the session. 0 means no session. Needs format level 2.
 	SessionBorn int64 `protobuf:"varint,6,opt,name=session_born,json=sessionBorn,proto3" json:"session_born,omitempty"`
-	// Instead of session_born: do nothing but tell the shard's time, with REASON_SESSION_UNKNOWN. Needs format level 2.
+	// Instead of session_born: write nothing, and fail with REASON_SESSION_UNKNOWN and the shard's time. Needs format
+	// level 2.
 	OpenSession bool `protobuf:"varint,7,opt,name=open_session,json=openSession,proto3" json:"open_session,omitempty"`
-	// Of a sending that is not the first: nothing of the write was done before, each earlier one was refused or never left. It is treated as
-	// the first then. Builds that don't know this take every retry for one of a write that may have been done.
+	// Set on a retry if every earlier attempt is known not to have been applied. The retry is then treated as a first
+	// attempt. Older builds ignore it.
 	Undone        bool `protobuf:"varint,8,opt,name=undone,proto3" json:"undone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -197,7 +199,8 @@ type GetRequest struct {
 	Level          ReadLevel              `protobuf:"varint,3,opt,name=level,proto3,enum=ostraka.v1.ReadLevel" json:"level,omitempty"`
 	AtLeastVersion uint64                 `protobuf:"varint,4,opt,name=at_least_version,json=atLeastVersion,proto3" json:"at_least_version,omitempty"`
 	AtLeastIndex   uint64                 `protobuf:"varint,5,opt,name=at_least_index,json=atLeastIndex,proto3" json:"at_least_index,omitempty"`
-	// With READ_LEVEL_STALE: see every write that was acknowledged longer than this before the read began. 0: no bound.
+	// For READ_LEVEL_STALE only: the read sees every write that was acknowledged more than this many microseconds
+	// before it began. 0 means no bound.
 	MaxAgeUs      int64 `protobuf:"varint,6,opt,name=max_age_us,json=maxAgeUs,proto3" json:"max_age_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -280,15 +283,16 @@ type GetResponse struct {
 	Found   bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
 	Value   []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	// Remaining life; 0: the key does not expire.
+	// Remaining time to live; 0 if the key does not expire.
 	TtlMs int64 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// How far the shard had come, by what the answer shows: its write counter, and its log. 0 where a read that is not stale found the key: its
-	// version says as much.
+	// The shard's write counter and log index in the state that was read. Both are 0 if a read that is not stale
+	// found the key; use version then.
 	SeenVersion uint64 `protobuf:"varint,6,opt,name=seen_version,json=seenVersion,proto3" json:"seen_version,omitempty"`
 	SeenIndex   uint64 `protobuf:"varint,7,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
-	// Of a stale read: it saw every write that was acknowledged longer than this before it began. 0: not known, or not stale.
+	// For a stale read: it saw every write that was acknowledged more than this many microseconds before it began. 0
+	// if unknown, or not stale.
 	AgeUs int64 `protobuf:"varint,8,opt,name=age_us,json=ageUs,proto3" json:"age_us,omitempty"`
-	// The key is attached to a lease: its life may come to be another without a change of the key itself.
+	// The key is attached to a lease, so its TTL can change without a change of its version.
 	Leased        bool `protobuf:"varint,110,opt,name=leased,proto3" json:"leased,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -469,9 +473,9 @@ type TTLResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Found   bool                   `protobuf:"varint,1,opt,name=found,proto3" json:"found,omitempty"`
 	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Remaining life; 0: the key does not expire.
+	// Remaining time to live; 0 if the key does not expire.
 	TtlMs int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Bytes of the value.
+	// Size of the value in bytes.
 	ValueSize int64 `protobuf:"varint,4,opt,name=value_size,json=valueSize,proto3" json:"value_size,omitempty"`
 	// As in GetResponse.
 	SeenVersion   uint64 `protobuf:"varint,10,opt,name=seen_version,json=seenVersion,proto3" json:"seen_version,omitempty"`
@@ -664,15 +668,15 @@ type SetRequest struct {
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Key    []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Value  []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// Life from now in milliseconds; 0: no expiry.
+	// Time to live in milliseconds, at most 9223372036854 (292 years). 0 means no expiry.
 	TtlMs int64 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Keep the TTL the key has; contradicts ttl_ms.
+	// Keep the key's current TTL. Cannot be combined with ttl_ms.
 	KeepTtl        bool       `protobuf:"varint,5,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
 	Condition      *Condition `protobuf:"bytes,6,opt,name=condition,proto3" json:"condition,omitempty"`
 	ReturnPrevious bool       `protobuf:"varint,7,opt,name=return_previous,json=returnPrevious,proto3" json:"return_previous,omitempty"`
-	// Attach the key to a lease: another key of its slot, with which it expires and is deleted. Contradicts ttl_ms and keep_ttl. Whoever
-	// writes the lease's TTL with Expire keeps all that is attached to it alive. Refused with REASON_NO_LEASE where there is no such key.
-	// Needs format level 3: nodes of older builds know nothing of it, and would write the key without.
+	// Attach the key to a lease: another key of the same slot, with which it expires or is deleted. Calling Expire on
+	// the lease keeps all attached keys alive. Cannot be combined with ttl_ms or keep_ttl. Fails with REASON_NO_LEASE
+	// if the lease does not exist. Needs format level 3; older builds would ignore the field.
 	Lease         []byte `protobuf:"bytes,8,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -831,7 +835,7 @@ type SetResponse struct {
 	Done bool `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
 	// The key's version now; 0: it does not exist.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Set when return_previous was asked.
+	// Set if return_previous was requested.
 	Previous      *Previous `protobuf:"bytes,3,opt,name=previous,proto3" json:"previous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -962,10 +966,10 @@ type DeleteResponse struct {
 	Deleted bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// False: the condition was not met and nothing was deleted.
 	ConditionMet bool `protobuf:"varint,2,opt,name=condition_met,json=conditionMet,proto3" json:"condition_met,omitempty"`
-	// Where the condition was not met: the key's version now, 0 if it does not exist.
+	// If the condition was not met: the key's current version, or 0 if it does not exist.
 	Version  uint64    `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Previous *Previous `protobuf:"bytes,4,opt,name=previous,proto3" json:"previous,omitempty"`
-	// Where a key was deleted: the shard's write counter at that.
+	// If the key was deleted: the shard's write counter after the delete.
 	DeletedVersion uint64 `protobuf:"varint,10,opt,name=deleted_version,json=deletedVersion,proto3" json:"deleted_version,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1340,7 +1344,7 @@ func (x *AppendRequest) GetValue() []byte {
 
 type AppendResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Bytes of the value now.
+	// New size of the value in bytes.
 	Length        int64  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1395,7 +1399,7 @@ type ExpireRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Key    []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Life from now in milliseconds, at least 1.
+	// Time to live in milliseconds, from 1 to 9223372036854 (292 years).
 	TtlMs         int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1608,7 +1612,7 @@ func (x *PersistResponse) GetVersion() uint64 {
 	return 0
 }
 
-// TouchRequest steps a key's version and leaves value and TTL as they are.
+// TouchRequest gives a key a new version, and keeps its value and TTL.
 type TouchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -1713,7 +1717,7 @@ func (x *TouchResponse) GetVersion() uint64 {
 	return 0
 }
 
-// Comparison holds a key against what is expected of it.
+// Comparison checks the state of a key.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1823,13 +1827,13 @@ func (*Comparison_Version) isComparison_Expected() {}
 
 func (*Comparison_Value) isComparison_Expected() {}
 
-// AtomicRequest names keys of one slot: a hash tag, as in "{order-7}:total", puts keys together. Others are refused with
-// REASON_CROSS_SLOT.
+// AtomicRequest names keys of one slot; others are refused with REASON_CROSS_SLOT. A hash tag, as in
+// "{order-7}:total", puts keys into the same slot.
 //
-// All comparisons are made with the keys as they are before; if all hold, or there are none, then_ops are done, else else_ops. Of
-// operations get and those that write may be given; the headers and levels in them say nothing. Each sees what those before it
-// have done. One that could not be done by itself (a condition that is not met, a value that is no integer, a key that
-// is missing where it is needed) keeps all from being done; to get or delete a missing key is no failure.
+// The comparisons are evaluated first. If all hold, or there are none, then_ops run; otherwise else_ops. The lists
+// may contain get and any write except atomic. Headers and read options inside them are ignored. Each operation
+// sees the effects of earlier ones. If one fails (its condition is not met, a value is not an integer, a required
+// key is missing), nothing is written. Getting or deleting a missing key is not a failure.
 type AtomicRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -1900,16 +1904,15 @@ func (x *AtomicRequest) GetElseOps() []*Op {
 
 type AtomicResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// All comparisons held. Otherwise unmet is the place, from 0, of the first that did not.
+	// All comparisons held. Otherwise unmet is the index, from 0, of the first that did not.
 	Met   bool   `protobuf:"varint,1,opt,name=met,proto3" json:"met,omitempty"`
 	Unmet uint32 `protobuf:"varint,2,opt,name=unmet,proto3" json:"unmet,omitempty"`
 	// The operations were carried out. Otherwise nothing was written: an operation failed, or a comparison did and there were no
 	// else_ops.
 	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
-	// Of every key that was written; 0: none was.
+	// The new version of every key that was written; 0 if none was.
 	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
-	// One for each operation that was carried out, in order. Or, where one failed, that one's alone, as it would have been answered by
-	// itself, and its place from 0.
+	// One result for each operation that ran, in order. If one failed: only its result, and its index in failed.
 	Results       []*OpResult `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
 	Failed        uint32      `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2555,7 +2558,7 @@ func (x *BatchResponse) GetResults() []*OpResult {
 
 type PipelineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Client_id for all calls of the message; each operation's own header gives what is of its session.
+	// Gives client_id for all calls of the message. Each operation's own header gives the rest of its session.
 	Header        *Header         `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	Calls         []*PipelineCall `protobuf:"bytes,2,rep,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2608,9 +2611,10 @@ func (x *PipelineRequest) GetCalls() []*PipelineCall {
 
 type PipelineCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the client; unique among the calls of the stream that are not answered yet.
+	// Chosen by the client. Must be unique among the stream's unanswered calls.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// The caller's patience in microseconds from now; 0: the server's default.
+	// Timeout in microseconds, counted from the message's arrival. 0 means the server's default. Must not be
+	// negative.
 	TimeoutUs     int64 `protobuf:"varint,2,opt,name=timeout_us,json=timeoutUs,proto3" json:"timeout_us,omitempty"`
 	Op            *Op   `protobuf:"bytes,3,opt,name=op,proto3" json:"op,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2671,7 +2675,7 @@ func (x *PipelineCall) GetOp() *Op {
 type PipelineResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Answers []*PipelineAnswer      `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
-	// The node is about to stop: send no more calls here.
+	// The node is shutting down: send no more calls on this stream.
 	Draining      bool `protobuf:"varint,2,opt,name=draining,proto3" json:"draining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2780,10 +2784,11 @@ type ScanRequest struct {
 	// Keys in [start, end); an empty end has no bound.
 	Start []byte `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
-	// Items at most in this page; 0: the server's choice.
+	// The most items that this page may have; 0 leaves it to the server. A page may have fewer (see scan_items_max
+	// and scan_bytes_max), so continue until the response says that there are no more.
 	Limit uint32    `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	Level ReadLevel `protobuf:"varint,6,opt,name=level,proto3,enum=ostraka.v1.ReadLevel" json:"level,omitempty"`
-	// Continue after this token of an earlier page; start is then ignored.
+	// The cursor of the previous page. If set, start is ignored.
 	Cursor   []byte `protobuf:"bytes,7,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	KeysOnly bool   `protobuf:"varint,8,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	// As in GetRequest.
@@ -2907,7 +2912,7 @@ type Item struct {
 	Value   []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	TtlMs   int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// The key that it is attached to, whose life ttl_ms is; empty: none.
+	// The lease that the key is attached to, if any. ttl_ms is then that of the lease.
 	Lease         []byte `protobuf:"bytes,90,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2987,7 +2992,7 @@ type ScanResponse struct {
 	SeenVersion uint64 `protobuf:"varint,10,opt,name=seen_version,json=seenVersion,proto3" json:"seen_version,omitempty"`
 	SeenIndex   uint64 `protobuf:"varint,11,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
 	AgeUs       int64  `protobuf:"varint,12,opt,name=age_us,json=ageUs,proto3" json:"age_us,omitempty"`
-	// Of ScanView, which has no cursors: there is another page.
+	// For ScanView, which has no cursor: there is another page.
 	More          bool `protobuf:"varint,90,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -42,8 +42,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// KV reads and writes keys. Any node answers for the shards whose leader it is; for others it answers at
-// once with an ErrorDetail that names the leader. Keys are 1..32768 bytes, values up to the configured limit.
+// KV reads and writes keys. A node serves the shards that it leads. For other shards it fails at once, with an
+// ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured limit. A number
+// that is out of range is refused with REASON_INVALID.
+//
+// A caller may send the ID of the cluster that it expects as the metadata "ostraka-cluster-id". A node of another
+// cluster then refuses the request with REASON_WRONG_CLUSTER. Send it whenever you keep versions or positions: they
+// are meaningless in a cluster that was created again at the same address.
 type KVClient interface {
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*GetResponse, error)
 	TTL(ctx context.Context, in *TTLRequest, opts ...grpc.CallOption) (*TTLResponse, error)
@@ -55,26 +60,28 @@ type KVClient interface {
 	Expire(ctx context.Context, in *ExpireRequest, opts ...grpc.CallOption) (*ExpireResponse, error)
 	Persist(ctx context.Context, in *PersistRequest, opts ...grpc.CallOption) (*PersistResponse, error)
 	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*TouchResponse, error)
-	// Batch carries independent operations on any keys of shards led by this node; each has its own result.
-	// It is not atomic: multi-get and multi-set are built on it.
+	// Batch runs independent operations on keys of shards that this node leads. Each has its own result. It is not
+	// atomic.
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchResponse, error)
-	// Atomic does several operations on keys of one slot together, or none of them. Needs format level 3.
+	// Atomic runs several operations on keys of one slot: all of them, or none. Needs format level 3.
 	Atomic(ctx context.Context, in *AtomicRequest, opts ...grpc.CallOption) (*AtomicResponse, error)
-	// Pipeline carries many calls at once over one stream, in both directions joined into messages: what a client of many
-	// callers should use. Calls are independent of each other, and answered in any order. The node that is about to stop
-	// says so; it goes on answering until the client closes its side.
+	// Pipeline carries many concurrent calls over one stream, batched into messages in both directions. It is the
+	// fastest way to use a node. Calls are independent, and are answered in any order. A node that is shutting down
+	// sets draining, and keeps answering until the client closes its side.
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error)
-	// Scan returns one page of one shard's keys in order. The client merges shards.
+	// Scan returns one page of one shard's keys, in order. The client merges the shards.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
-	// ScanView returns the pages of one shard's keys as they all were at one moment. The first request says of which keys, and at which level
-	// the moment is chosen; each one asks for a page, of at most its limit. The page without more is the last, and ends the stream. A node that can't
-	// keep the moment any longer ends it with REASON_VIEW_LOST: what was returned is right, the rest is gone.
+	// ScanView scans a snapshot of one shard. The first request gives the range and the read level. Every request,
+	// including the first, asks for one page of at most its limit. The stream ends after the page without more. If
+	// the node has to drop the snapshot, the stream ends with REASON_VIEW_LOST; the pages returned until then are
+	// valid.
 	ScanView(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ScanRequest, ScanResponse], error)
-	// Position tells where a shard's changes stand, as a linearizable read: a watch that is to begin now begins behind it.
+	// Position returns the current position in a shard's changes, as a linearizable read. Use it to start a watch
+	// from now.
 	Position(ctx context.Context, in *PositionRequest, opts ...grpc.CallOption) (*PositionResponse, error)
-	// Watch carries many watches of one shard over one stream: the client makes and ends them as it likes. Any replica answers, its
-	// leader or not. The stream ends with an error when the replica can't go on; the client goes on elsewhere, each watch behind the
-	// last position that it heard of. Writes never wait for watches: one that is too slow is ended as COMPACTED.
+	// Watch carries any number of watches of one shard over one stream. Any replica serves it. If the replica cannot
+	// continue, the stream ends with an error, and the client resumes each watch on another replica from its last
+	// position. Writes never wait for watches: one that falls too far behind ends with REASON_COMPACTED.
 	Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
 }
 
@@ -269,8 +276,13 @@ type KV_WatchClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
 // All implementations must embed UnimplementedKVServer
 // for forward compatibility.
 //
-// KV reads and writes keys. Any node answers for the shards whose leader it is; for others it answers at
-// once with an ErrorDetail that names the leader. Keys are 1..32768 bytes, values up to the configured limit.
+// KV reads and writes keys. A node serves the shards that it leads. For other shards it fails at once, with an
+// ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured limit. A number
+// that is out of range is refused with REASON_INVALID.
+//
+// A caller may send the ID of the cluster that it expects as the metadata "ostraka-cluster-id". A node of another
+// cluster then refuses the request with REASON_WRONG_CLUSTER. Send it whenever you keep versions or positions: they
+// are meaningless in a cluster that was created again at the same address.
 type KVServer interface {
 	Get(context.Context, *GetRequest) (*GetResponse, error)
 	TTL(context.Context, *TTLRequest) (*TTLResponse, error)
@@ -282,26 +294,28 @@ type KVServer interface {
 	Expire(context.Context, *ExpireRequest) (*ExpireResponse, error)
 	Persist(context.Context, *PersistRequest) (*PersistResponse, error)
 	Touch(context.Context, *TouchRequest) (*TouchResponse, error)
-	// Batch carries independent operations on any keys of shards led by this node; each has its own result.
-	// It is not atomic: multi-get and multi-set are built on it.
+	// Batch runs independent operations on keys of shards that this node leads. Each has its own result. It is not
+	// atomic.
 	Batch(context.Context, *BatchRequest) (*BatchResponse, error)
-	// Atomic does several operations on keys of one slot together, or none of them. Needs format level 3.
+	// Atomic runs several operations on keys of one slot: all of them, or none. Needs format level 3.
 	Atomic(context.Context, *AtomicRequest) (*AtomicResponse, error)
-	// Pipeline carries many calls at once over one stream, in both directions joined into messages: what a client of many
-	// callers should use. Calls are independent of each other, and answered in any order. The node that is about to stop
-	// says so; it goes on answering until the client closes its side.
+	// Pipeline carries many concurrent calls over one stream, batched into messages in both directions. It is the
+	// fastest way to use a node. Calls are independent, and are answered in any order. A node that is shutting down
+	// sets draining, and keeps answering until the client closes its side.
 	Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error
-	// Scan returns one page of one shard's keys in order. The client merges shards.
+	// Scan returns one page of one shard's keys, in order. The client merges the shards.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
-	// ScanView returns the pages of one shard's keys as they all were at one moment. The first request says of which keys, and at which level
-	// the moment is chosen; each one asks for a page, of at most its limit. The page without more is the last, and ends the stream. A node that can't
-	// keep the moment any longer ends it with REASON_VIEW_LOST: what was returned is right, the rest is gone.
+	// ScanView scans a snapshot of one shard. The first request gives the range and the read level. Every request,
+	// including the first, asks for one page of at most its limit. The stream ends after the page without more. If
+	// the node has to drop the snapshot, the stream ends with REASON_VIEW_LOST; the pages returned until then are
+	// valid.
 	ScanView(grpc.BidiStreamingServer[ScanRequest, ScanResponse]) error
-	// Position tells where a shard's changes stand, as a linearizable read: a watch that is to begin now begins behind it.
+	// Position returns the current position in a shard's changes, as a linearizable read. Use it to start a watch
+	// from now.
 	Position(context.Context, *PositionRequest) (*PositionResponse, error)
-	// Watch carries many watches of one shard over one stream: the client makes and ends them as it likes. Any replica answers, its
-	// leader or not. The stream ends with an error when the replica can't go on; the client goes on elsewhere, each watch behind the
-	// last position that it heard of. Writes never wait for watches: one that is too slow is ended as COMPACTED.
+	// Watch carries any number of watches of one shard over one stream. Any replica serves it. If the replica cannot
+	// continue, the stream ends with an error, and the client resumes each watch on another replica from its last
+	// position. Writes never wait for watches: one that falls too far behind ends with REASON_COMPACTED.
 	Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
 	mustEmbedUnimplementedKVServer()
 }

@@ -27,7 +27,7 @@ const (
 	ChangeKind_CHANGE_KIND_UNSPECIFIED ChangeKind = 0
 	ChangeKind_CHANGE_KIND_SET         ChangeKind = 1
 	ChangeKind_CHANGE_KIND_DELETE      ChangeKind = 2
-	// The key had expired, and was removed for that.
+	// The key was removed because it had expired.
 	ChangeKind_CHANGE_KIND_EXPIRE ChangeKind = 3
 )
 
@@ -74,11 +74,12 @@ func (ChangeKind) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{0}
 }
 
-// Position is a place in the order of a shard's changes; the same at all of its replicas. A change's own position is the one behind it.
+// Position is a point in the order of a shard's changes. It is the same on all replicas. The position of a change
+// is the point just after it.
 type Position struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// Counts the changes of one version from 0; the last one's is 2^32 - 1.
+	// Counts the changes of one version from 0. The last one has 2^32 - 1.
 	Index         uint32 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -130,10 +131,10 @@ func (x *Position) GetIndex() uint32 {
 
 type PositionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Epoch of the map by which the caller routed; 0: it has none.
+	// Epoch of the shard map that the caller routed by; 0 if it has none.
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	// Keys that the caller has read lately without asking a node. They count as read now, for a cluster that evicts what is not used. 4,096 at most.
+	// Keys that the caller has recently read from its own cache, at most 4096. They count as read for LRU eviction.
 	UsedKeys      [][]byte `protobuf:"bytes,110,rep,name=used_keys,json=usedKeys,proto3" json:"used_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -192,9 +193,9 @@ func (x *PositionRequest) GetUsedKeys() [][]byte {
 
 type PositionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Behind every write acknowledged before the call, and before every one that begins after it.
+	// After every write acknowledged before the call, and before every write that starts after it.
 	Position *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
-	// The cluster evicts what is not used: used_keys are of use.
+	// The cluster uses LRU eviction, so used_keys are worth sending.
 	CountsUse     bool `protobuf:"varint,110,opt,name=counts_use,json=countsUse,proto3" json:"counts_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -246,14 +247,14 @@ func (x *PositionResponse) GetCountsUse() bool {
 
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the stream's watches. Given with its first message, and in no other.
+	// The shard of all watches on the stream. Only the first message gives it.
 	Shard  uint32         `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Create []*WatchCreate `protobuf:"bytes,2,rep,name=create,proto3" json:"create,omitempty"`
-	// Numbers of watches that are to end. What is on its way may still come.
+	// Watches to cancel. Changes that are already in flight may still arrive.
 	Cancel []uint64       `protobuf:"varint,3,rep,packed,name=cancel,proto3" json:"cancel,omitempty"`
 	Credit []*WatchCredit `protobuf:"bytes,4,rep,name=credit,proto3" json:"credit,omitempty"`
-	// Progress is wanted as soon as there is nothing more to tell up to this position, and not only with the next beat. A later one takes its place. Nodes
-	// of earlier builds ignore it.
+	// Asks for a WatchProgress as soon as all changes up to this position are sent, rather than at the next
+	// heartbeat. Replaces an earlier request. Older builds ignore it.
 	Await         *Position `protobuf:"bytes,80,opt,name=await,proto3" json:"await,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -326,18 +327,20 @@ func (x *WatchRequest) GetAwait() *Position {
 
 type WatchCreate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the client, and used once on a stream.
+	// Chosen by the client. Must not be reused on a stream.
 	Watch uint64 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	// Keys in [start, end); an empty end has no bound.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
-	// Changes behind it are sent. It may lie ahead of what this replica has applied.
+	// Changes after this position are sent. A replica that has not reached it first catches up with its leader. If
+	// the shard itself has not reached it, the watch ends with REASON_INVALID. If the replica cannot find out, the
+	// stream ends with REASON_NO_LEADER; try another replica.
 	Behind *Position `protobuf:"bytes,4,opt,name=behind,proto3" json:"behind,omitempty"`
-	// Changes carry the values before.
+	// Include the previous value in each change.
 	Previous bool `protobuf:"varint,5,opt,name=previous,proto3" json:"previous,omitempty"`
-	// What the client has room for: see WatchCredit.
+	// Initial credit in bytes; see WatchCredit. Must not be negative.
 	Credit int64 `protobuf:"varint,6,opt,name=credit,proto3" json:"credit,omitempty"`
-	// Changes carry no values. Nodes of earlier builds send them all the same.
+	// Leave out the new values. Older builds send them anyway.
 	WithoutValues bool `protobuf:"varint,80,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -422,8 +425,9 @@ func (x *WatchCreate) GetWithoutValues() bool {
 	return false
 }
 
-// WatchCredit is further room that the client has for a watch's changes. Each takes the bytes of its key and values, and 64 more, and
-// is sent as long as there is any room, so that the last one may take more than is left.
+// WatchCredit is flow control: it lets the server send more bytes to a watch. A change costs the size of its key
+// and values, plus 64. It is sent while any credit is left, so the last one may overdraw it. bytes must not be
+// negative.
 type WatchCredit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Watch         uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
@@ -480,7 +484,7 @@ type WatchResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Changes []*WatchChanges        `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
 	Ends    []*WatchEnd            `protobuf:"bytes,2,rep,name=ends,proto3" json:"ends,omitempty"`
-	// Sent once a second at least, so that the client can tell a quiet node from one that is gone.
+	// Sent at least once a second, so that the client can tell an idle node from a dead one.
 	Progress      *WatchProgress `protobuf:"bytes,3,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -598,9 +602,9 @@ type Change struct {
 	Position *Position              `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
 	// Shard time in milliseconds since the Unix epoch.
 	TimeMs int64 `protobuf:"varint,5,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
-	// The life that a set left the key with; 0: it does not expire.
+	// The key's time to live after a set; 0 if it does not expire.
 	TtlMs int64 `protobuf:"varint,6,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Whether the key existed before, with which version, and, where asked for, with which value.
+	// The key's state before the change. previous is set only if the watch asked for it.
 	Existed         bool   `protobuf:"varint,7,opt,name=existed,proto3" json:"existed,omitempty"`
 	PreviousVersion uint64 `protobuf:"varint,8,opt,name=previous_version,json=previousVersion,proto3" json:"previous_version,omitempty"`
 	Previous        []byte `protobuf:"bytes,9,opt,name=previous,proto3" json:"previous,omitempty"`
@@ -701,12 +705,12 @@ func (x *Change) GetPrevious() []byte {
 	return nil
 }
 
-// WatchEnd ends one watch; the others of the stream go on.
+// WatchEnd ends one watch. The other watches of the stream continue.
 type WatchEnd struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Watch uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	Error *ErrorDetail           `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
-	// Where the reason is COMPACTED: the position up to which this replica has applied changes, from which on one may begin again.
+	// With REASON_COMPACTED: the position up to which this replica has applied changes. A new watch can start there.
 	Restart       *Position `protobuf:"bytes,3,opt,name=restart,proto3" json:"restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -763,15 +767,16 @@ func (x *WatchEnd) GetRestart() *Position {
 	return nil
 }
 
-// WatchProgress says that every change up to a position was sent for all watches of the stream that are among the first creates, and
-// that are not excepted.
+// WatchProgress promises that every change up to position was sent to the watches that the first `creates`
+// WatchCreate messages started, other than those in except.
 type WatchProgress struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Position *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
 	Except   []uint64               `protobuf:"varint,2,rep,packed,name=except,proto3" json:"except,omitempty"`
-	// How many creates had been taken from the stream, refused ones too.
+	// How many WatchCreate messages of the stream the server has handled, including refused ones.
 	Creates uint64 `protobuf:"varint,3,opt,name=creates,proto3" json:"creates,omitempty"`
-	// The node that the replica believes to lead. It hears of changes first: a follower may have to wait for the next heartbeat.
+	// The node that the replica believes to be the leader. The leader sees changes first; a follower may lag by a
+	// heartbeat.
 	LeaderNode    string `protobuf:"bytes,4,opt,name=leader_node,json=leaderNode,proto3" json:"leader_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
