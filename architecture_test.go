@@ -30,6 +30,13 @@ var mayImport = map[string][]string{
 	"raftfsm/internal/codec":      {},
 	"raftfsm/internal/metastate":  {"raftfsm/internal/codec", "shard"},
 	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/knownbad", "store", "shard"},
+	// The request path. Only kvgrpc speaks a protocol.
+	"server/internal/reqerr":  {"raftfsm", "shard"},
+	"server/internal/latency": {},
+	"server/internal/watch":   {"server/internal/reqerr", "raftfsm", "store", "shard"},
+	"server/internal/exec":    {"server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
+	"server/internal/kvgrpc": {"server/internal/exec", "server/internal/latency", "server/internal/reqerr",
+		"server/internal/watch", "raftfsm", "store", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
@@ -52,6 +59,9 @@ var onlyIn = map[string]string{
 	"github.com/prometheus/client_":           "server",
 	"github.com/HdrHistogram/hdrhistogram-go": "bench",
 }
+
+// protocolFree lists the packages that every protocol's front end shares.
+var protocolFree = []string{"server/internal/exec", "server/internal/watch", "server/internal/reqerr"}
 
 // topFolders are all there may be.
 var topFolders = []string{"bench", "client", "cmd", "deploy", "docs", "proto", "raftfsm", "server", "shard", "store"}
@@ -97,6 +107,9 @@ func forbidden(folder, path string) string {
 	if strings.HasPrefix(folder, "raftfsm/internal/") && strings.HasPrefix(path, "github.com/hashicorp/raft") {
 		return "the state machines are readable without Raft"
 	}
+	if slices.Contains(protocolFree, folder) && strings.HasPrefix(path, "google.golang.org/") {
+		return "the request path knows neither gRPC nor protobuf"
+	}
 	imported, ours := strings.CutPrefix(path, module)
 	if !ours {
 		if top == "store" && strings.Contains(strings.Split(path, "/")[0], ".") && !strings.HasPrefix(path, "github.com/tidwall/btree") {
@@ -131,6 +144,9 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"client", module + "server"},
 		{"server", module + "client"},
 		{"server", "github.com/hashicorp/raft"},
+		{"server/internal/exec", module + "proto"},
+		{"server/internal/exec", "google.golang.org/grpc/codes"},
+		{"server/internal/watch", "google.golang.org/protobuf/proto"},
 		{"cmd/ostraka", module + "store"},
 		{"bench", module + "server"},
 		{"raftfsm/transport", module + "server"},

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -46,7 +47,7 @@ func TestAtomicAnswers(t *testing.T) {
 			&ostrakapb.AtomicResponse{Done: true, Results: []*ostrakapb.OpResult{{Result: &ostrakapb.OpResult_Get{Get: &ostrakapb.GetResponse{}}}}}},
 		{&ostrakapb.AtomicRequest{ThenOps: []*ostrakapb.Op{incrementMessage("{t}n"), incrementMessage("{t}")}},
 			&ostrakapb.AtomicResponse{Met: true, Failed: 1, Results: []*ostrakapb.OpResult{{Result: &ostrakapb.OpResult_Error{Error: &ostrakapb.ErrorDetail{
-				Reason: ostrakapb.Reason_REASON_NOT_INTEGER, Outcome: notDone, Message: errNotInteger.Error()}}}}}},
+				Reason: ostrakapb.Reason_REASON_NOT_INTEGER, Outcome: notDone, Message: exec.ErrNotInteger.Error()}}}}}},
 	} {
 		got, err := f.kv.Atomic(t.Context(), step.request)
 		if err != nil || !proto.Equal(got, step.want) {
@@ -65,9 +66,9 @@ func TestAtomicRefuses(t *testing.T) {
 		reason  ostrakapb.Reason
 		says    string // in the message
 	}{
-		"nothing":         {then(), ostrakapb.Reason_REASON_INVALID, "nothing to do"},
+		"nothing":         {then(), ostrakapb.Reason_REASON_INVALID, "no operations"},
 		"an empty op":     {then(getMessage("k"), new(ostrakapb.Op)), ostrakapb.Reason_REASON_INVALID, "then_ops[1]"},
-		"another batch":   {then(nested), ostrakapb.Reason_REASON_INVALID, "then_ops[0]: a batch"},
+		"another batch":   {then(nested), ostrakapb.Reason_REASON_INVALID, "then_ops[0]: an atomic batch"},
 		"no expectation":  {&ostrakapb.AtomicRequest{Compare: []*ostrakapb.Comparison{{Key: []byte("k")}}, ThenOps: then(getMessage("k")).ThenOps}, ostrakapb.Reason_REASON_INVALID, "compare[0]: is missing"},
 		"an empty key":    {then(getMessage("")), ostrakapb.Reason_REASON_INVALID, "then_ops[0]"},
 		"a long key":      {then(getMessage(strings.Repeat("k", 33<<10))), ostrakapb.Reason_REASON_LIMIT, "key_bytes_max"},
@@ -79,7 +80,7 @@ func TestAtomicRefuses(t *testing.T) {
 		if !strings.Contains(d.GetMessage(), test.says) || d.GetOutcome() != notDone {
 			t.Errorf("%s: %v", name, d)
 		}
-		if test.reason == ostrakapb.Reason_REASON_CROSS_SLOT && (len(d.GetKeys()) != 2 || !bytes.Equal(d.GetKeys()[0], []byte(long[:atomicKeyBytesMax])) || string(d.GetKeys()[1]) != "{u}") {
+		if test.reason == ostrakapb.Reason_REASON_CROSS_SLOT && (len(d.GetKeys()) != 2 || !bytes.Equal(d.GetKeys()[0], []byte(long[:detailKeyBytesMax])) || string(d.GetKeys()[1]) != "{u}") {
 			t.Errorf("%s: keys %.40q", name, d.GetKeys())
 		}
 	}
@@ -92,21 +93,21 @@ func TestAtomicRefuses(t *testing.T) {
 // A few bytes may ask for gigabytes to be written anew, all at once.
 func TestAtomicAppendsToSoMuch(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	r := f.replicas.of(f.node.m, "{t}")
+	r := f.replicas.Of(f.node.m, "{t}")
 	value := make([]byte, 8<<20)
 	var ops []*ostrakapb.Op
 	for i := range 9 {
 		key := fmt.Append(nil, "{t}", i)
-		r.store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: value})
+		r.Store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: value})
 		ops = append(ops, &ostrakapb.Op{Op: &ostrakapb.Op_Append{Append: &ostrakapb.AppendRequest{Key: key}}}) // nothing, or the value would be too large
 	}
 	_, err := f.kv.Atomic(t.Context(), &ostrakapb.AtomicRequest{ThenOps: ops[:5], ElseOps: ops[4:]})
-	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != limitAppended || d.GetLimitMax() != 64<<20 || d.GetLimitGot() != 72<<20 || d.GetOutcome() != notDone {
+	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != exec.LimitAppended || d.GetLimitMax() != 64<<20 || d.GetLimitGot() != 72<<20 || d.GetOutcome() != notDone {
 		t.Errorf("%v", d)
 	}
 	p := openPipeline(t, f)
 	p.send(1, nil, &ostrakapb.Op{Op: &ostrakapb.Op_Atomic{Atomic: &ostrakapb.AtomicRequest{ThenOps: ops}}})
-	if d := p.answers(1)[1].GetError(); d.GetLimit() != limitAppended {
+	if d := p.answers(1)[1].GetError(); d.GetLimit() != exec.LimitAppended {
 		t.Errorf("over a stream: %v", d)
 	}
 	ops = append(ops[:8], ops[:8]...) // each counts once
@@ -125,7 +126,7 @@ func TestAtomicNeedsItsLevel(t *testing.T) {
 		t.Errorf("%v", d)
 	}
 	for id, r := range f.replicas {
-		if len(r.ops) > 0 {
+		if len(r.Ops) > 0 {
 			t.Errorf("shard %d was asked", id)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 func getOps(level ostrakapb.ReadLevel, keys ...string) (ops []*ostrakapb.Op) {
@@ -57,7 +58,7 @@ func TestBatchAcrossShards(t *testing.T) {
 	}
 	requests := make(map[uint64]bool)
 	for _, r := range f.replicas {
-		for _, s := range r.sessions {
+		for _, s := range r.Sessions {
 			requests[s.Request] = true
 			if s.ClientID != [16]byte(id) || s.Lowest != 4 || s.Attempt != 2 {
 				t.Fatalf("session %v", s)
@@ -73,8 +74,8 @@ func TestBatchAcrossShards(t *testing.T) {
 		}
 	}
 	for id, r := range f.replicas {
-		if r.reads != 1 {
-			t.Errorf("shard %d was opened %d times for one batch of reads", id, r.reads)
+		if r.Reads != 1 {
+			t.Errorf("shard %d was opened %d times for one batch of reads", id, r.Reads)
 		}
 	}
 }
@@ -111,12 +112,12 @@ func TestBatchOfEveryKind(t *testing.T) {
 // TestBatchFailsOneByOne: what is wrong with one operation is its own affair.
 func TestBatchFailsOneByOne(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	r := f.replicas.of(f.node.m, "lost")
-	r.writeErr = fmt.Errorf("%w: leadership lost", raftfsm.ErrOutcomeUnknown)
-	r.readErr = raftfsm.ErrNotConfirmed
+	r := f.replicas.Of(f.node.m, "lost")
+	r.WriteErr = fmt.Errorf("%w: leadership lost", raftfsm.ErrOutcomeUnknown)
+	r.ReadErr = raftfsm.ErrNotConfirmed
 	var elsewhere string
 	for _, k := range keysOfAllShards(t, f.node.m, 100) {
-		if f.replicas.of(f.node.m, k) != r {
+		if f.replicas.Of(f.node.m, k) != r {
 			elsewhere = k
 			break
 		}
@@ -142,7 +143,7 @@ func TestBatchFailsOneByOne(t *testing.T) {
 			t.Errorf("operation %d: %v, want %v", i, got[i], want)
 		}
 	}
-	if d := got[0].GetError(); d.GetOutcome() != outcomeUnknown || d.GetShard() != uint32(r.status.Shard) {
+	if d := got[0].GetError(); d.GetOutcome() != outcomeUnknown || d.GetShard() != uint32(f.node.m.ShardOf(shard.SlotOfString("lost"))) {
 		t.Errorf("lost write: %v", d)
 	}
 }
@@ -189,26 +190,25 @@ func TestBatchAnswerIsBounded(t *testing.T) {
 // TestBatchGivesUp: when the caller's time is up, what could still be held back is not done, and the rest is unknown.
 func TestBatchGivesUp(t *testing.T) {
 	node := newFakeNode(t)
-	kv := newKVService(node)
-	replicas := newFakeReplicas(node.m)
-	kv.replicas = replicas
+	f := serve(t, node)
+	kv, replicas := f.service, f.replicas
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	keys := keysOfAllShards(t, node.m, 100)
-	stuck := replicas.of(node.m, keys[0])
+	stuck := replicas.Of(node.m, keys[0])
 	begun := make(chan struct{}, len(keys))
 	release := make(chan struct{})
 	defer close(release)
 	here := 0
 	for _, k := range keys {
-		if replicas.of(node.m, k) == stuck {
+		if replicas.Of(node.m, k) == stuck {
 			here++
 		}
 	}
-	stuck.beforeWrite = func(context.Context) { begun <- struct{}{}; <-release }
+	stuck.BeforeWrite = func(context.Context) { begun <- struct{}{}; <-release }
 	for _, r := range replicas {
 		if r != stuck {
-			r.held = release
+			r.Held = release
 		}
 	}
 	go func() {
@@ -223,7 +223,7 @@ func TestBatchGivesUp(t *testing.T) {
 	}
 	for i, r := range resp.GetResults() {
 		want := ostrakapb.Reason_REASON_DEADLINE
-		if replicas.of(node.m, keys[i]) == stuck {
+		if replicas.Of(node.m, keys[i]) == stuck {
 			want = ostrakapb.Reason_REASON_OUTCOME_UNKNOWN
 		}
 		if got := r.GetError().GetReason(); got != want {
@@ -236,17 +236,17 @@ func TestBatchGivesUp(t *testing.T) {
 func TestBatchRefusedByOneShard(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	keys := keysOfAllShards(t, f.node.m, 100)
-	full := f.replicas.of(f.node.m, keys[0])
-	full.submitErr = raftfsm.ErrOverloaded
+	full := f.replicas.Of(f.node.m, keys[0])
+	full.SubmitErr = raftfsm.ErrOverloaded
 	for i, r := range batchOf(t, f, setOps(func(int) []byte { return nil }, keys...)...) {
-		refused := f.replicas.of(f.node.m, keys[i]) == full
+		refused := f.replicas.Of(f.node.m, keys[i]) == full
 		if d := r.GetError(); refused != (d.GetReason() == ostrakapb.Reason_REASON_OVERLOADED) || refused == r.GetSet().GetDone() {
 			t.Errorf("write %d: %v", i, r)
 		}
 	}
 	for id, r := range f.replicas {
-		if r.submits != 1 {
-			t.Errorf("shard %d was given writes %d times for one batch", id, r.submits)
+		if r.Submits != 1 {
+			t.Errorf("shard %d was given writes %d times for one batch", id, r.Submits)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func TestBatchRefusedByOneShard(t *testing.T) {
 func TestPanicInBatch(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	for _, r := range f.replicas {
-		r.getPanics = true
+		r.GetPanics = true
 	}
 	keys := keysOfAllShards(t, f.node.m, 100)
 	for _, n := range []int{1, len(keys)} {

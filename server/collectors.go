@@ -7,177 +7,269 @@ import (
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/raftfsm/wal"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// replicaCollector reports on every replica at the time of the scrape.
-type replicaCollector struct {
-	statuses func() []raftfsm.Status
-	figures  []replicaFigure
+// The metrics here are read from their sources at scrape time. Their help texts become docs/reference/metrics.md: run
+// `go test ./server -run TestMetricsReference -update` after a change.
+
+// collector exports a family of metrics that are all read from values of one type.
+type collector[T any] struct {
+	prefix string
+	labels []string
+	// each yields the current values, each with its label values.
+	each    func(yield func(value T, labels ...string))
+	metrics []sourcedMetric[T]
 }
 
-type replicaFigure struct {
+type sourcedMetric[T any] struct {
 	desc *prometheus.Desc
-	kind prometheus.ValueType
-	of   func(*raftfsm.Status) float64
+	read func(value T, labels []string) prometheus.Metric
 }
 
-func newReplicaCollector(statuses func() []raftfsm.Status) *replicaCollector {
-	c := &replicaCollector{statuses: statuses}
-	add := func(name, help string, kind prometheus.ValueType, of func(*raftfsm.Status) float64) {
-		desc := prometheus.NewDesc("ostraka_replica_"+name, help, []string{"shard", "replica"}, nil)
-		c.figures = append(c.figures, replicaFigure{desc, kind, of})
-	}
-	add("leader", "1 where this replica leads its shard.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return flag(s.Role == "leader") })
-	add("running", "1 where raft runs for this replica.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return flag(s.Role != "shutdown") })
-	add("voter", "1 where this replica votes.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return flag(s.Voter) })
-	add("term", "Raft's term.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Term) })
-	add("commit_index", "Last log index known as committed.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Commit) })
-	add("applied_index", "Last log index applied to the memory.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Applied) })
-	add("last_index", "Last log index.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Last) })
-	add("snapshot_index", "Log index of the newest snapshot; 0: none.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Snapshot) })
-	add("restarts_total", "Times that raft was restarted for this replica inside the process.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Restarts) })
-	add("keys", "Keys held, expired and not yet removed ones included.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Keys) })
-	add("clock_step_seconds", "Downtime that TTLs do not count until an operator runs `ostraka cluster clock`; 0: none.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return s.ClockStep.Seconds() })
-	add("expiring_keys", "Keys with an expiry time.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Expiring) })
-	add("bytes", "Bytes of keys and values.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Bytes) })
-	add("reads_total", "Keys read from this replica, estimated from samples of one in 64.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Reads) })
-	add("version", "The shard's write counter: its rate is the rate of writes applied.", prometheus.GaugeValue, func(s *raftfsm.Status) float64 { return float64(s.Version) })
-	add("writes_taken_total", "Writes that left this leader's queue for the log.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Queue.Taken) })
-	add("writes_refused_total", "Writes refused as too many: the queue was full, or they had waited in it for too long.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return float64(s.Queue.Refused) })
-	add("write_wait_seconds_total", "What the writes taken have waited in the queue, together.", prometheus.CounterValue, func(s *raftfsm.Status) float64 { return s.Queue.Waited.Seconds() })
-	return c
+func newCollector[T any](prefix string, each func(yield func(T, ...string)), labels ...string) *collector[T] {
+	return &collector[T]{prefix: "ostraka_" + prefix, labels: labels, each: each}
 }
 
-// Describe implements prometheus.Collector.
-func (c *replicaCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, f := range c.figures {
-		out <- f.desc
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (c *replicaCollector) Collect(out chan<- prometheus.Metric) {
-	for _, s := range c.statuses() {
-		shardLabel, replicaLabel := strconv.FormatUint(uint64(s.Shard), 10), strconv.FormatUint(uint64(s.Replica), 10)
-		for _, f := range c.figures {
-			out <- prometheus.MustNewConstMetric(f.desc, f.kind, f.of(&s), shardLabel, replicaLabel)
+// fromHost yields one value, or none while the node is blank or starting.
+func fromHost[T any](node nodeView, read func(*raftfsm.Host) T) func(func(T, ...string)) {
+	return func(yield func(T, ...string)) {
+		if host := node.Host(); host != nil {
+			yield(read(host))
 		}
 	}
 }
 
-// nodeCollector reports how the node stands in its cluster at the time of the scrape.
-type nodeCollector struct {
-	node                                       nodeView
-	epoch, formatLevel, bootstrapped, draining *prometheus.Desc
-
-	memory, memoryLimit, memoryOver, memoryRefused, evicted *prometheus.Desc
-	reaped, reapTime                                        *prometheus.Desc
+func (c *collector[T]) gauge(name, help string, of func(T) float64) {
+	c.add(name, help, prometheus.GaugeValue, of)
 }
 
-func newNodeCollector(node nodeView) *nodeCollector {
-	desc := func(name, help string) *prometheus.Desc { return prometheus.NewDesc("ostraka_"+name, help, nil, nil) }
-	return &nodeCollector{
-		node:         node,
-		epoch:        desc("map_epoch", "Epoch of the map this node routes by; 0: none."),
-		formatLevel:  desc("format_level", "The cluster's format level; 0: not known."),
-		bootstrapped: desc("bootstrapped", "1 where the node belongs to a cluster."),
-		draining:     desc("draining", "1 where the node is shutting down."),
+func (c *collector[T]) counter(name, help string, of func(T) float64) {
+	c.add(name+"_total", help, prometheus.CounterValue, of)
+}
 
-		memory:        desc("memory_bytes", "Bytes that the stores of all replicas here take: what max-memory bounds."),
-		memoryLimit:   desc("memory_limit_bytes", "max-memory in bytes; 0: none."),
-		memoryOver:    desc("memory_over", "1 where this node is over its memory limit, so that writes which would take more are refused."),
-		reaped:        desc("expired_keys_removed_total", "Expired keys that leaders here had removed."),
-		reapTime:      desc("expired_keys_seconds_total", "Time that applying that took here."),
-		memoryRefused: desc("memory_refused_total", "Writes refused here, by leaders, because a voter's node is over its memory limit."),
-		evicted:       desc("evicted_keys_total", "Keys that leaders here had deleted to make room, as the cluster's eviction policy says."),
-	}
+func (c *collector[T]) add(name, help string, kind prometheus.ValueType, of func(T) float64) {
+	desc := prometheus.NewDesc(c.prefix+name, help, c.labels, nil)
+	c.metrics = append(c.metrics, sourcedMetric[T]{desc, func(value T, labels []string) prometheus.Metric {
+		return prometheus.MustNewConstMetric(desc, kind, of(value), labels...)
+	}})
 }
 
 // Describe implements prometheus.Collector.
-func (c *nodeCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.epoch, c.formatLevel, c.bootstrapped, c.draining,
-		c.memory, c.memoryLimit, c.memoryOver, c.memoryRefused, c.evicted, c.reaped, c.reapTime} {
-		out <- d
+func (c *collector[T]) Describe(out chan<- *prometheus.Desc) {
+	for _, m := range c.metrics {
+		out <- m.desc
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (c *nodeCollector) Collect(out chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, v float64) { out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
-	var epoch float64
-	if m := c.node.Map(); m != nil {
-		epoch = float64(m.Epoch())
-	}
-	gauge(c.epoch, epoch)
-	gauge(c.formatLevel, float64(c.node.FormatLevel()))
-	gauge(c.bootstrapped, flag(c.node.ClusterID() != ""))
-	gauge(c.draining, flag(c.node.Draining()))
-	if host := c.node.Host(); host != nil {
-		use := host.Memory()
-		gauge(c.memory, float64(use.Used))
-		gauge(c.memoryLimit, float64(use.Limit))
-		gauge(c.memoryOver, flag(use.Over))
-		removed := host.ReapStats()
-		out <- prometheus.MustNewConstMetric(c.reaped, prometheus.CounterValue, float64(removed.Keys))
-		out <- prometheus.MustNewConstMetric(c.reapTime, prometheus.CounterValue, removed.Took.Seconds())
-		out <- prometheus.MustNewConstMetric(c.memoryRefused, prometheus.CounterValue, float64(use.Refused))
-		out <- prometheus.MustNewConstMetric(c.evicted, prometheus.CounterValue, float64(use.Evicted))
-	}
+func (c *collector[T]) Collect(out chan<- prometheus.Metric) {
+	c.each(func(value T, labels ...string) {
+		for _, m := range c.metrics {
+			out <- m.read(value, labels)
+		}
+	})
 }
 
-func flag(b bool) float64 {
+func oneIf(b bool) float64 {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// peerCollector reports on the streams to and from each peer node at the time of the scrape.
-type peerCollector struct {
-	stats                                func() map[shard.NodeID]transport.PeerStats
-	frames, envelopes, heartbeats, bytes *prometheus.Desc // peer, direction
-	dials, dropped, connected            *prometheus.Desc // peer
-}
+func idLabel[ID shard.ID | shard.ReplicaID](id ID) string { return strconv.FormatUint(uint64(id), 10) }
 
-func newPeerCollector(stats func() map[shard.NodeID]transport.PeerStats) *peerCollector {
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc("ostraka_peer_"+name, help, append([]string{"peer"}, labels...), nil)
-	}
-	return &peerCollector{
-		stats:      stats,
-		frames:     desc("frames_total", "Messages on the streams between nodes.", "direction"),
-		envelopes:  desc("envelopes_total", "Messages of raft groups inside them.", "direction"),
-		heartbeats: desc("heartbeats_total", "Heartbeats among those.", "direction"),
-		bytes:      desc("bytes_total", "Bytes of messages and snapshots.", "direction"),
-		dials:      desc("dials_total", "Attempts to connect to the peer."),
-		dropped:    desc("dropped_total", "Answers lost to a full queue."),
-		connected:  desc("connected", "1 where this node's stream to the peer stands."),
-	}
-}
-
-// Describe implements prometheus.Collector.
-func (c *peerCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.frames, c.envelopes, c.heartbeats, c.bytes, c.dials, c.dropped, c.connected} {
-		out <- d
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (c *peerCollector) Collect(out chan<- prometheus.Metric) {
-	counter := func(d *prometheus.Desc, n uint64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), labels...)
-	}
-	for node, s := range c.stats() {
-		peer := string(node)
-		for direction, t := range map[string]transport.Traffic{"sent": s.Sent, "received": s.Received} {
-			counter(c.frames, t.Frames, peer, direction)
-			counter(c.envelopes, t.Envelopes, peer, direction)
-			counter(c.heartbeats, t.Heartbeats, peer, direction)
-			counter(c.bytes, t.Bytes, peer, direction)
+func newReplicaCollector(statuses func() []raftfsm.Status) prometheus.Collector {
+	type status = *raftfsm.Status
+	c := newCollector("replica_", func(yield func(status, ...string)) {
+		for _, s := range statuses() {
+			yield(&s, idLabel(s.Shard), idLabel(s.Replica))
 		}
-		counter(c.dials, s.Dials, peer)
-		counter(c.dropped, s.Dropped, peer)
-		out <- prometheus.MustNewConstMetric(c.connected, prometheus.GaugeValue, flag(s.Connected), peer)
-	}
+	}, "shard", "replica")
+	c.gauge("leader", "1 if this replica leads its shard.", func(s status) float64 { return oneIf(s.Role == "leader") })
+	c.gauge("running", "1 if Raft is running for this replica.",
+		func(s status) float64 { return oneIf(s.Role != "shutdown") })
+	c.gauge("voter", "1 if this replica is a voter.", func(s status) float64 { return oneIf(s.Voter) })
+	c.gauge("term", "Current Raft term.", func(s status) float64 { return float64(s.Term) })
+	c.gauge("commit_index", "Highest log index known to be committed.", func(s status) float64 { return float64(s.Commit) })
+	c.gauge("applied_index", "Highest log index applied.", func(s status) float64 { return float64(s.Applied) })
+	c.gauge("last_index", "Highest log index.", func(s status) float64 { return float64(s.Last) })
+	c.gauge("snapshot_index", "Log index of the newest snapshot; 0 if there is none.",
+		func(s status) float64 { return float64(s.Snapshot) })
+	c.counter("restarts", "Restarts of this replica's Raft instance within the process.",
+		func(s status) float64 { return float64(s.Restarts) })
+	c.gauge("keys", "Keys stored, including expired keys that are not removed yet.",
+		func(s status) float64 { return float64(s.Keys) })
+	c.gauge("clock_step_seconds", "Downtime that TTLs do not count until an operator runs `ostraka cluster clock`.",
+		func(s status) float64 { return s.ClockStep.Seconds() })
+	c.gauge("expiring_keys", "Keys with a TTL.", func(s status) float64 { return float64(s.Expiring) })
+	c.gauge("bytes", "Size of all keys and values.", func(s status) float64 { return float64(s.Bytes) })
+	c.counter("reads", "Keys read from this replica, estimated by sampling 1 read in 64.",
+		func(s status) float64 { return float64(s.Reads) })
+	c.counter("writes_taken", "Writes that this replica proposed as leader.",
+		func(s status) float64 { return float64(s.Queue.Taken) })
+	c.counter("writes_refused", "Writes shed because the proposal queue was full or too slow.",
+		func(s status) float64 { return float64(s.Queue.Refused) })
+	c.counter("write_wait_seconds", "Total time that proposed writes spent in the proposal queue.",
+		func(s status) float64 { return s.Queue.Waited.Seconds() })
+	c.add("version", "The shard's write counter. Its rate is the rate of applied writes.", prometheus.CounterValue,
+		func(s status) float64 { return float64(s.Version) })
+	return c
+}
+
+func newNodeCollector(node nodeView) prometheus.Collector {
+	c := newCollector("", func(yield func(nodeView, ...string)) { yield(node) })
+	c.gauge("map_epoch", "Epoch of this node's shard map; 0 if it has none.", func(n nodeView) float64 {
+		if m := n.Map(); m != nil {
+			return float64(m.Epoch())
+		}
+		return 0
+	})
+	c.gauge("format_level", "The cluster's format level; 0 if unknown.",
+		func(n nodeView) float64 { return float64(n.FormatLevel()) })
+	c.gauge("bootstrapped", "1 if this node belongs to a cluster.",
+		func(n nodeView) float64 { return oneIf(n.ClusterID() != "") })
+	c.gauge("draining", "1 if this node is shutting down.", func(n nodeView) float64 { return oneIf(n.Draining()) })
+	return c
+}
+
+func newMemoryCollector(node nodeView) prometheus.Collector {
+	type use = raftfsm.MemoryUse
+	c := newCollector("", fromHost(node, (*raftfsm.Host).Memory))
+	c.gauge("memory_bytes", "Memory used by the stores of all replicas on this node; max-memory bounds it.",
+		func(u use) float64 { return float64(u.Used) })
+	c.gauge("memory_limit_bytes", "The max-memory setting; 0 if there is no limit.",
+		func(u use) float64 { return float64(u.Limit) })
+	c.gauge("memory_over", "1 if this node is over max-memory, so that writes that need more memory are refused.",
+		func(u use) float64 { return oneIf(u.Over) })
+	c.counter("memory_refused", "Writes refused by leaders on this node because a voter's node is over max-memory.",
+		func(u use) float64 { return float64(u.Refused) })
+	c.counter("evicted_keys", "Keys evicted by leaders on this node.", func(u use) float64 { return float64(u.Evicted) })
+	return c
+}
+
+func newExpiryCollector(node nodeView) prometheus.Collector {
+	c := newCollector("expired_keys_", fromHost(node, (*raftfsm.Host).ReapStats))
+	c.counter("removed", "Expired keys removed by leaders on this node.",
+		func(s raftfsm.ReapStats) float64 { return float64(s.Keys) })
+	c.counter("seconds", "Time spent on this node applying the removal of expired keys.",
+		func(s raftfsm.ReapStats) float64 { return s.Took.Seconds() })
+	return c
+}
+
+func newLogCollector(stats func(func(wal.Stats, ...string))) prometheus.Collector {
+	c := newCollector("wal_", stats)
+	c.counter("written_bytes", "Bytes written to the write-ahead log.", func(s wal.Stats) float64 { return float64(s.Bytes) })
+	c.counter("frames", "Records written to the write-ahead log. Divide by the syncs for the records per sync.",
+		func(s wal.Stats) float64 { return float64(s.Frames) })
+	c.gauge("size_bytes", "Size of the write-ahead log's segments, without preallocated space.",
+		func(s wal.Stats) float64 { return float64(s.SegmentBytes) })
+	c.gauge("full", "1 if there is no disk space for another log segment, so that writes are or will soon be refused.",
+		func(s wal.Stats) float64 { return oneIf(s.Short) })
+	c.gauge("stalled", "1 if the disk has not responded for two seconds. This node's replicas neither lead nor follow.",
+		func(s wal.Stats) float64 { return oneIf(s.Stalled) })
+
+	syncs := prometheus.NewDesc("ostraka_wal_sync_duration_seconds", "Duration of syncs of the write-ahead log.", nil, nil)
+	bounds := prometheus.ExponentialBuckets(wal.SyncTimeMin.Seconds(), 2, len(wal.Stats{}.SyncTimes)-1)
+	c.metrics = append(c.metrics, sourcedMetric[wal.Stats]{syncs, func(s wal.Stats, _ []string) prometheus.Metric {
+		buckets, count := make(map[float64]uint64, len(bounds)), uint64(0)
+		for i, bound := range bounds {
+			count += s.SyncTimes[i]
+			buckets[bound] = count
+		}
+		return prometheus.MustNewConstHistogram(syncs, s.Syncs, s.Syncing.Seconds(), buckets)
+	}})
+	return c
+}
+
+func newVerifyCollector(node nodeView) prometheus.Collector {
+	type stats = raftfsm.VerifyStats
+	c := newCollector("verify_", fromHost(node, (*raftfsm.Host).VerifyStats))
+	c.counter("slots", "Slots that leaders on this node have compared between replicas.",
+		func(s stats) float64 { return float64(s.Slots) })
+	c.counter("passes", "Complete comparisons of a shard by leaders on this node.",
+		func(s stats) float64 { return float64(s.Passes) })
+	c.counter("differences", "Slots in which replicas differed. Each one is a hardware fault or a bug.",
+		func(s stats) float64 { return float64(s.Differences) })
+	c.counter("fenced", "Replicas that leaders on this node stopped for replacement because they differed.",
+		func(s stats) float64 { return float64(s.Fenced) })
+	c.counter("keys", "Keys checked on this node for comparisons.", func(s stats) float64 { return float64(s.Keys) })
+	return c
+}
+
+func newAlarmCollector(node nodeView) prometheus.Collector {
+	c := newCollector("verify_", func(yield func(bool, ...string)) {
+		host, m := node.Host(), node.Map()
+		if host == nil || m == nil {
+			return
+		}
+		for _, s := range m.Shards() {
+			g, here := host.Group(s.ID)
+			if raised := host.Alarm(s.ID) != ""; raised || here && g.IsLeader() {
+				yield(raised, idLabel(s.ID))
+			}
+		}
+	}, "shard")
+	c.gauge("alarm", "1 if the shard's replicas differed when this node last compared them as leader.", oneIf)
+	return c
+}
+
+func newPeerCollector(stats func() map[shard.NodeID]transport.PeerStats) prometheus.Collector {
+	type peer = transport.PeerStats
+	c := newCollector("peer_", func(yield func(peer, ...string)) {
+		for node, s := range stats() {
+			yield(s, string(node))
+		}
+	}, "peer")
+	c.counter("dials", "Attempts to connect to the peer.", func(s peer) float64 { return float64(s.Dials) })
+	c.counter("dropped", "Responses to the peer that were dropped because a queue was full.",
+		func(s peer) float64 { return float64(s.Dropped) })
+	c.gauge("connected", "1 if this node's stream to the peer is up.", func(s peer) float64 { return oneIf(s.Connected) })
+	return c
+}
+
+func newTrafficCollector(stats func() map[shard.NodeID]transport.PeerStats) prometheus.Collector {
+	type traffic = transport.Traffic
+	c := newCollector("peer_", func(yield func(traffic, ...string)) {
+		for node, s := range stats() {
+			yield(s.Sent, string(node), "sent")
+			yield(s.Received, string(node), "received")
+		}
+	}, "peer", "direction")
+	c.counter("frames", "gRPC messages exchanged with the peer.", func(t traffic) float64 { return float64(t.Frames) })
+	c.counter("envelopes", "Raft messages exchanged with the peer. One gRPC message carries many.",
+		func(t traffic) float64 { return float64(t.Envelopes) })
+	c.counter("heartbeats", "Raft heartbeats exchanged with the peer.",
+		func(t traffic) float64 { return float64(t.Heartbeats) })
+	c.counter("bytes", "Bytes of messages and snapshots exchanged with the peer.",
+		func(t traffic) float64 { return float64(t.Bytes) })
+	return c
+}
+
+func newReadCollector(stats func() raftfsm.DelayStats) prometheus.Collector {
+	type delays = raftfsm.DelayStats
+	c := newCollector("", func(yield func(delays, ...string)) { yield(stats()) })
+	c.counter("reads_taken", "Pipelined reads that were served.", func(s delays) float64 { return float64(s.Taken) })
+	c.counter("reads_refused", "Pipelined reads shed because earlier responses took too long to send.",
+		func(s delays) float64 { return float64(s.Refused) })
+	c.counter("read_wait_seconds", "Total time that pipelined reads waited for earlier responses to be sent.",
+		func(s delays) float64 { return s.Waited.Seconds() })
+	return c
+}
+
+func newWatchCollector(stats func() watch.Stats) prometheus.Collector {
+	c := newCollector("", func(yield func(watch.Stats, ...string)) { yield(stats()) })
+	c.gauge("watches", "Open watches. A client's watch counts once for each shard that it covers.",
+		func(s watch.Stats) float64 { return float64(s.Watches) })
+	c.gauge("watch_bytes", "Memory that counts against watch-bytes-max.",
+		func(s watch.Stats) float64 { return float64(s.Bytes) })
+	c.counter("watch_changes", "Changes sent to watches.", func(s watch.Stats) float64 { return float64(s.Changes) })
+	c.counter("watch_compacted", "Watches ended because the changes that they needed were no longer kept.",
+		func(s watch.Stats) float64 { return float64(s.Compacted) })
+	c.counter("watch_refused", "Watches refused because of a limit.",
+		func(s watch.Stats) float64 { return float64(s.Refused) })
+	return c
 }

@@ -13,6 +13,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
 
@@ -38,11 +39,11 @@ func (g *gate) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	if err != nil {
 		return nil, err
 	}
-	var again func() (any, error)
-	if readsOnly(req) {
-		again = func() (any, error) { return g.call(ctx, req, info, handler) }
+	var rerun func() (any, error)
+	if kvgrpc.ReadOnly(req) {
+		rerun = func() (any, error) { return g.call(ctx, req, info, handler) }
 	}
-	return makeRoom(ctx, cancelled, resp, again) // the call is done, and keeps no other from its place
+	return chargeResponse(ctx, cancelled, resp, rerun) // while it waits, it does not count against CallsMax
 }
 
 func (g *gate) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -79,10 +80,14 @@ func (g *gate) survive(fullMethod string, err *error) {
 		return
 	}
 	if p := recover(); p != nil {
-		g.logger.Error("a handler panicked", "method", fullMethod, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-		g.metrics.panics.Inc()
+		reportPanic(g.logger, g.metrics, fullMethod, fmt.Sprint(p), debug.Stack())
 		*err = reqerr.ErrPanicked
 	}
+}
+
+func reportPanic(logger *slog.Logger, m *metrics, fullMethod, what string, stack []byte) {
+	logger.Error("request handler panicked", "method", fullMethod, "panic", what, "stack", string(stack))
+	m.panics.Inc()
 }
 
 func (g *gate) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {

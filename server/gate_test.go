@@ -25,7 +25,7 @@ func TestDeadlines(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	var left time.Duration
 	for _, r := range f.replicas {
-		r.beforeWrite = func(ctx context.Context) {
+		r.BeforeWrite = func(ctx context.Context) {
 			deadline, _ := ctx.Deadline()
 			left = time.Until(deadline)
 		}
@@ -52,10 +52,9 @@ func TestDeadlines(t *testing.T) {
 // TestTooLateIsNotDone: a call whose time is up reaches no replica.
 func TestTooLateIsNotDone(t *testing.T) {
 	node := newFakeNode(t)
-	kv := newKVService(node)
-	replicas := newFakeReplicas(node.m)
-	kv.replicas = replicas
-	g := &gate{limits: node.limits, explain: explainer{node}, metrics: newMetrics(node), logger: slog.New(slog.NewTextHandler(io.Discard, nil))}
+	f := serve(t, node)
+	kv, replicas := f.service, f.replicas
+	g := &gate{limits: node.limits, explain: explainer{node}, metrics: fakeMetrics(node), logger: slog.New(slog.NewTextHandler(io.Discard, nil))}
 	ctx, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
 	_, err := g.unary(ctx, &ostrakapb.SetRequest{Key: []byte("k")}, &grpc.UnaryServerInfo{FullMethod: ostrakapb.KV_Set_FullMethodName},
@@ -63,7 +62,7 @@ func TestTooLateIsNotDone(t *testing.T) {
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_DEADLINE); d.GetOutcome() != notDone || status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("%v: %v", err, d)
 	}
-	if len(replicas.of(node.m, "k").ops) != 0 {
+	if len(replicas.Of(node.m, "k").Ops) != 0 {
 		t.Error("it was done all the same")
 	}
 }
@@ -75,7 +74,7 @@ func TestCallsMax(t *testing.T) {
 	f := serve(t, node)
 	under, leave := make(chan struct{}), make(chan struct{})
 	for _, r := range f.replicas {
-		r.beforeWrite = func(context.Context) { close(under); <-leave }
+		r.BeforeWrite = func(context.Context) { close(under); <-leave }
 	}
 	first := make(chan error)
 	go func() {
@@ -102,7 +101,7 @@ func TestCallsMax(t *testing.T) {
 func TestPanics(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	for _, r := range f.replicas {
-		r.beforeWrite = func(context.Context) { panic("as the test wants") }
+		r.BeforeWrite = func(context.Context) { panic("as the test wants") }
 	}
 	_, err := f.kv.Set(t.Context(), &ostrakapb.SetRequest{Key: []byte("k")})
 	if d := detailOf(t, err); status.Code(err) != codes.Internal || d.GetOutcome() != outcomeUnknown {
@@ -127,12 +126,12 @@ func TestPanics(t *testing.T) {
 
 func TestCallsAreCounted(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	r := f.replicas.of(f.node.m, "k")
-	r.readErr = raftfsm.ErrNotConfirmed
+	r := f.replicas.Of(f.node.m, "k")
+	r.ReadErr = raftfsm.ErrNotConfirmed
 	get := func() { f.kv.Get(t.Context(), &ostrakapb.GetRequest{Key: []byte("k")}) }
 	get()
 	batchOf(t, f, getOps(0, "k", "k")...)
-	r.readErr = nil
+	r.ReadErr = nil
 	get()
 	get()
 	for line, want := range map[string]float64{
@@ -170,7 +169,7 @@ func sample(t *testing.T, m *metrics, line string) float64 {
 // A node that is full of calls on keys still hears its operator, and the other nodes.
 func TestCallsMaxIsOfKeysAlone(t *testing.T) {
 	node := newFakeNode(t)
-	g := &gate{limits: node.limits, explain: explainer{node}, metrics: newMetrics(node)}
+	g := &gate{limits: node.limits, explain: explainer{node}, metrics: fakeMetrics(node)}
 	g.calls.Store(int64(g.limits.CallsMax))
 	for service, passes := range map[*grpc.ServiceDesc]bool{
 		&ostrakapb.KV_ServiceDesc: false, &ostrakapb.Admin_ServiceDesc: true, &ostrakapb.Raft_ServiceDesc: true, &ostrakapb.Members_ServiceDesc: true,

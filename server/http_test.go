@@ -45,7 +45,7 @@ func serveHTTP(t *testing.T, health *healthService, m *metrics, profiles bool) *
 
 func TestProbes(t *testing.T) {
 	node, health := newFakeNode(t), newHealthService()
-	s := serveHTTP(t, health, newMetrics(node), false)
+	s := serveHTTP(t, health, fakeMetrics(node), false)
 	for _, step := range []struct {
 		name   string
 		change func()
@@ -73,8 +73,8 @@ func TestProbes(t *testing.T) {
 
 func TestProfilesOnlyWhereAskedFor(t *testing.T) {
 	node := newFakeNode(t)
-	without := serveHTTP(t, newHealthService(), newMetrics(node), false)
-	with := serveHTTP(t, newHealthService(), newMetrics(node), true)
+	without := serveHTTP(t, newHealthService(), fakeMetrics(node), false)
+	with := serveHTTP(t, newHealthService(), fakeMetrics(node), true)
 	for _, path := range []string{"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/goroutine?debug=1"} {
 		if code, _ := fetch(t, without, "GET", path); code != 404 {
 			t.Errorf("%s without: %d", path, code)
@@ -87,19 +87,22 @@ func TestProfilesOnlyWhereAskedFor(t *testing.T) {
 
 func TestMetricsPage(t *testing.T) {
 	f := serve(t, newFakeNode(t))
+	leader := raftfsm.Status{Shard: 1, Replica: 1, Role: "leader", Term: 2, Commit: 10, Applied: 9, Last: 11,
+		Voter: true, Restarts: 1, Keys: 3, Bytes: 100}
 	f.metrics.registry.Unregister(newReplicaCollector(nil)) // found by its names; the node's own has no replicas here
-	f.metrics.registry.MustRegister(newReplicaCollector(f.replicas.statuses))
+	f.metrics.registry.MustRegister(newReplicaCollector(func() []raftfsm.Status {
+		return []raftfsm.Status{leader, {Shard: 2, Replica: 4, Role: "follower"}}
+	}))
 	f.metrics.registry.Unregister(newLogCollector(nil))
-	f.metrics.registry.MustRegister(newLogCollector(func() (wal.Stats, bool) {
+	f.metrics.registry.MustRegister(newLogCollector(func(yield func(wal.Stats, ...string)) {
 		s := wal.Stats{Bytes: 4096, Frames: 40, Syncs: 10, Syncing: 8 * time.Second, SegmentBytes: 1 << 20, Stalled: true}
 		s.SyncTimes[0], s.SyncTimes[2], s.SyncTimes[len(s.SyncTimes)-1] = 6, 3, 1
-		return s, true
+		yield(s)
 	}))
 	f.metrics.watchTransport(func() map[shard.NodeID]transport.PeerStats {
 		return map[shard.NodeID]transport.PeerStats{"n2": {Sent: transport.Traffic{Frames: 3, Envelopes: 9, Heartbeats: 4, Bytes: 77},
 			Received: transport.Traffic{Frames: 2}, Dials: 1, Connected: true}}
 	})
-	f.replicas[2].status = raftfsm.Status{Shard: 2, Replica: 4, Role: "follower"}
 	if _, err := f.kv.Set(t.Context(), &ostrakapb.SetRequest{Key: []byte("k")}); err != nil {
 		t.Fatal(err)
 	}

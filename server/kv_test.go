@@ -11,6 +11,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/exec/exectest"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -161,7 +162,7 @@ func TestRefusedBeforeAnything(t *testing.T) {
 		"negative ttl":       {&ostrakapb.SetRequest{Key: k, TtlMs: -1}, ostrakapb.Reason_REASON_INVALID, "ttl_ms"},
 		"two ttls":           {&ostrakapb.SetRequest{Key: k, TtlMs: 1, KeepTtl: true}, ostrakapb.Reason_REASON_INVALID, "keep_ttl"},
 		"endless ttl":        {&ostrakapb.SetRequest{Key: k, TtlMs: 1<<63 - 1}, ostrakapb.Reason_REASON_INVALID, "ttl_ms"},
-		"endless ttl, later": {&ostrakapb.ExpireRequest{Key: k, TtlMs: ttlMillisMax + 1}, ostrakapb.Reason_REASON_INVALID, "ttl_ms"},
+		"endless ttl, later": {&ostrakapb.ExpireRequest{Key: k, TtlMs: 9223372036854 + 1}, ostrakapb.Reason_REASON_INVALID, "ttl_ms"},
 		"no ttl":             {&ostrakapb.ExpireRequest{Key: k}, ostrakapb.Reason_REASON_INVALID, "ttl_ms"},
 		"false condition":    {&ostrakapb.DeleteRequest{Key: k, Condition: ifAbsent}, ostrakapb.Reason_REASON_INVALID, "condition.if_absent"},
 		"client id":          {&ostrakapb.SetRequest{Header: client, Key: k}, ostrakapb.Reason_REASON_INVALID, "header.client_id"},
@@ -194,8 +195,8 @@ func TestRefusedBeforeAnything(t *testing.T) {
 		}
 	}
 	for id, r := range f.replicas {
-		if len(r.ops) != 0 || r.reads != 0 {
-			t.Errorf("shard %d heard of %d writes and %d reads", id, len(r.ops), r.reads)
+		if len(r.Ops) != 0 || r.Reads != 0 {
+			t.Errorf("shard %d heard of %d writes and %d reads", id, len(r.Ops), r.Reads)
 		}
 	}
 }
@@ -208,20 +209,20 @@ func TestSessionAndLimitTravelWithTheWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := f.replicas.of(f.node.m, "k")
+	r := f.replicas.Of(f.node.m, "k")
 	want := raftfsm.Session{ClientID: [16]byte(id), Request: 12, Lowest: 9, Attempt: 1}
-	if r.sessions[0] != want {
-		t.Errorf("session %v, want %v", r.sessions[0], want)
+	if r.Sessions[0] != want {
+		t.Errorf("session %v, want %v", r.Sessions[0], want)
 	}
-	if r.ops[0].ValueBytesMax != f.node.limits.ValueBytesMax {
-		t.Errorf("value limit %d, want %d", r.ops[0].ValueBytesMax, f.node.limits.ValueBytesMax)
+	if r.Ops[0].ValueBytesMax != f.node.limits.ValueBytesMax {
+		t.Errorf("value limit %d, want %d", r.Ops[0].ValueBytesMax, f.node.limits.ValueBytesMax)
 	}
 	for undone, attempt := range map[bool]uint32{false: 3, true: 1} {
 		if _, err := f.kv.Set(t.Context(), &ostrakapb.SetRequest{Key: []byte("k"),
 			Header: &ostrakapb.Header{ClientId: id, Request: 13, Attempt: 3, Undone: undone}}); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.sessions[len(r.sessions)-1].Attempt; got != attempt {
+		if got := r.Sessions[len(r.Sessions)-1].Attempt; got != attempt {
 			t.Errorf("the third sending, undone before %t, counts as number %d, want %d", undone, got, attempt)
 		}
 	}
@@ -244,8 +245,8 @@ func TestSessions(t *testing.T) {
 	if d.GetShardTimeMs() != 1_000_000 || d.GetOutcome() != notDone || d.GetShard() == 0 {
 		t.Errorf("asked for a session: %v", d)
 	}
-	r := f.replicas.of(f.node.m, "k")
-	if len(r.ops) != 0 {
+	r := f.replicas.Of(f.node.m, "k")
+	if len(r.Ops) != 0 {
 		t.Fatal("it was written")
 	}
 	born := func() *ostrakapb.Header {
@@ -254,8 +255,8 @@ func TestSessions(t *testing.T) {
 	if _, err := f.kv.Set(t.Context(), set(born())); err != nil {
 		t.Fatal(err)
 	}
-	if want := (raftfsm.Session{ClientID: [16]byte(id), Born: 55, Request: 3, Lowest: 2, Attempt: 4}); r.sessions[0] != want {
-		t.Errorf("session %v, want %v", r.sessions[0], want)
+	if want := (raftfsm.Session{ClientID: [16]byte(id), Born: 55, Request: 3, Lowest: 2, Attempt: 4}); r.Sessions[0] != want {
+		t.Errorf("session %v, want %v", r.Sessions[0], want)
 	}
 
 	f.node.level = 1
@@ -265,8 +266,8 @@ func TestSessions(t *testing.T) {
 			t.Errorf("below the level: %v", d)
 		}
 	}
-	if len(r.ops) != 1 {
-		t.Errorf("%d writes", len(r.ops))
+	if len(r.Ops) != 1 {
+		t.Errorf("%d writes", len(r.Ops))
 	}
 	if _, err := f.kv.Set(t.Context(), set(&ostrakapb.Header{ClientId: id, Request: 3})); err != nil {
 		t.Errorf("without a session: %v", err)
@@ -274,7 +275,7 @@ func TestSessions(t *testing.T) {
 	f.node.level = 0
 
 	for _, resent := range []bool{false, true} {
-		r.writeErr = &raftfsm.SessionUnknownError{Now: 77, Resent: resent}
+		r.WriteErr = &raftfsm.SessionUnknownError{Now: 77, Resent: resent}
 		d := batched(nil)
 		if unknown := d.GetOutcome() == outcomeUnknown; d.GetReason() != ostrakapb.Reason_REASON_SESSION_UNKNOWN || d.GetShardTimeMs() != 77 || unknown != resent {
 			t.Errorf("resent %v: %v", resent, d)
@@ -320,8 +321,8 @@ func TestDemandsAreEachReads(t *testing.T) {
 		{&ostrakapb.GetRequest{Level: lease}, true},
 		{&ostrakapb.GetRequest{Level: lease, AtLeastVersion: 99}, false},
 		{&ostrakapb.GetRequest{Level: stale}, true},
-		{&ostrakapb.GetRequest{Level: stale, MaxAgeUs: fakeAge.Microseconds()}, true},
-		{&ostrakapb.GetRequest{Level: stale, MaxAgeUs: fakeAge.Microseconds() - 1}, false},
+		{&ostrakapb.GetRequest{Level: stale, MaxAgeUs: exectest.Age.Microseconds()}, true},
+		{&ostrakapb.GetRequest{Level: stale, MaxAgeUs: exectest.Age.Microseconds() - 1}, false},
 		{&ostrakapb.GetRequest{Level: stale, AtLeastVersion: 99}, false},
 	}
 	var ops []*ostrakapb.Op
@@ -345,7 +346,7 @@ func TestRouting(t *testing.T) {
 	id := f.node.m.ShardOf(shard.SlotOfString("k"))
 	r := f.replicas[id]
 
-	r.readErr = &raftfsm.NotLeaderError{Group: id, Leader: "n3"}
+	r.ReadErr = &raftfsm.NotLeaderError{Group: id, Leader: "n3"}
 	d := wantReason(t, get(0), ostrakapb.Reason_REASON_NOT_LEADER)
 	if d.GetLeaderNode() != "n3" || d.GetLeaderAddress() != "n3.test:7400" || d.GetShard() != uint32(id) || d.GetEpoch() != 5 {
 		t.Errorf("not leader: %v", d)
@@ -354,14 +355,14 @@ func TestRouting(t *testing.T) {
 		t.Errorf("a stale read of a follower: %v", err)
 	}
 	for _, leader := range []shard.NodeID{"", "n1"} { // nobody, or this very node
-		r.readErr = &raftfsm.NotLeaderError{Group: id, Leader: leader}
+		r.ReadErr = &raftfsm.NotLeaderError{Group: id, Leader: leader}
 		if d := wantReason(t, get(0), ostrakapb.Reason_REASON_NO_LEADER); d.GetLeaderNode() != "" || d.GetRetryAfterMs() == 0 {
 			t.Errorf("leader %q: %v", leader, d)
 		}
 	}
 	// A slot that moved away while the map here still says otherwise.
-	r.readErr = nil
-	r.store.Disown(uint16(shard.SlotOfString("k")))
+	r.ReadErr = nil
+	r.Store.Disown(uint16(shard.SlotOfString("k")))
 	wantReason(t, get(0), ostrakapb.Reason_REASON_STALE_EPOCH)
 	_, err := f.kv.Set(t.Context(), &ostrakapb.SetRequest{Key: []byte("k")})
 	wantReason(t, err, ostrakapb.Reason_REASON_STALE_EPOCH)
@@ -384,7 +385,7 @@ func TestRouting(t *testing.T) {
 // TestReadsAreNeverOfUnknownOutcome: a read that could not log a key's expiry may simply be sent again.
 func TestReadsAreNeverOfUnknownOutcome(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	f.replicas.of(f.node.m, "k").getErr = fmt.Errorf("%w: %w: leadership lost", raftfsm.ErrNotConfirmed, raftfsm.ErrOutcomeUnknown)
+	f.replicas.Of(f.node.m, "k").GetErr = fmt.Errorf("%w: %w: leadership lost", raftfsm.ErrNotConfirmed, raftfsm.ErrOutcomeUnknown)
 	for _, request := range []proto.Message{&ostrakapb.GetRequest{Key: []byte("k")}, &ostrakapb.TTLRequest{Key: []byte("k")}} {
 		_, err := call(t.Context(), f.kv, request)
 		if d := wantReason(t, err, ostrakapb.Reason_REASON_NO_LEADER); d.GetOutcome() != notDone {

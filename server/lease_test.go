@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -40,7 +41,7 @@ func TestSetWithALease(t *testing.T) {
 		{"with a TTL", &ostrakapb.SetRequest{Key: []byte("{l}k"), TtlMs: 1, Lease: lease}, ostrakapb.Reason_REASON_INVALID, "lease"},
 		{"keeping one", &ostrakapb.SetRequest{Key: []byte("{l}k"), KeepTtl: true, Lease: lease}, ostrakapb.Reason_REASON_INVALID, "lease"},
 		{"attached itself", &ostrakapb.SetRequest{Key: []byte("{l}m"), Lease: []byte("{l}k")}, ostrakapb.Reason_REASON_INVALID, "lease"},
-		{"a long name", &ostrakapb.SetRequest{Key: []byte("{l}k"), Lease: long}, ostrakapb.Reason_REASON_LIMIT, limitLeaseName},
+		{"a long name", &ostrakapb.SetRequest{Key: []byte("{l}k"), Lease: long}, ostrakapb.Reason_REASON_LIMIT, exec.LimitLeaseName},
 	} {
 		d := wantReason(t, set(c.r), c.reason)
 		if d.GetField()+d.GetLimit() != c.about || d.GetOutcome() != notDone {

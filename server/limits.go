@@ -1,19 +1,18 @@
 package server
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
-	"net"
 	"time"
 
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -53,42 +52,11 @@ type Limits struct {
 	RequestTimeout time.Duration
 }
 
-// Names of limits, as configuration and errors give them; those of keys and values are store's.
+// Names of limits, as errors and the configuration give them. The packages that enforce the others name them.
 const (
-	limitBatchOps   = "batch_ops_max"
-	limitBatchBytes = "batch_bytes_max"
-	limitCalls      = "calls_max"
-	// limitCompareAndSet bounds a compare-and-set's old and new value together: what one log entry carries.
-	limitCompareAndSet = "compare_and_set_bytes_max"
-	// limitAppended bounds the values that an atomic batch appends to, together. All of them are written anew, and held beside the old ones until the
-	// batch is done. It is as much as a log entry carries, and one value is never larger.
-	limitAppended = "batch_appended_bytes_max"
-	// limitShardBytes bounds the keys and values of one shard together. It comes up where their number is over its limit, too.
-	limitShardBytes = "shard_bytes_max"
-	// limitMemory bounds what all replicas of a node take: Config.MaxMemory.
+	limitCalls  = "calls_max"
 	limitMemory = "max_memory"
 )
-
-// entryValuesMax bounds the keys and values of one operation together: what a log entry carries.
-var entryValuesMax = store.MaxLimits().ValueBytesMax
-
-// errLimit is over a limit other than store's own.
-var errLimit = errors.New("over a limit")
-
-// limitError names the limit that a request broke. It is errLimit.
-type limitError struct {
-	limit    string
-	max, got int // got 0: not known
-}
-
-func (e *limitError) Error() string {
-	if e.got == 0 {
-		return fmt.Sprintf("over the limit: %s is %d", e.limit, e.max)
-	}
-	return fmt.Sprintf("over the limit: %s is %d, got %d", e.limit, e.max, e.got)
-}
-
-func (e *limitError) Is(target error) bool { return target == errLimit }
 
 // withDefaults fills in what was left out and says which field is out of its range.
 func (l Limits) withDefaults() (Limits, error) {
@@ -131,12 +99,12 @@ func (l Limits) validate() error {
 		name     string
 		got, min int
 	}{
-		{limitBatchOps, l.BatchOpsMax, 1},
-		{limitBatchBytes, l.BatchBytesMax, l.leastBatchBytes()},
+		{exec.LimitBatchOps, l.BatchOpsMax, 1},
+		{exec.LimitBatchBytes, l.BatchBytesMax, l.leastBatchBytes()},
 		{"scan_items_max", l.ScanItemsMax, 1},
 		{"scan_bytes_max", l.ScanBytesMax, 1},
-		{limitWatches, l.WatchesMax, 1},
-		{limitWatchBytes, l.WatchBytesMax, 1},
+		{watch.LimitWatches, l.WatchesMax, 1},
+		{watch.LimitBytes, l.WatchBytesMax, 1},
 		{"connections_max", l.ConnectionsMax, 1},
 		{"streams_per_connection_max", l.StreamsPerConnectionMax, 1},
 		{limitCalls, l.CallsMax, 1},
@@ -144,7 +112,7 @@ func (l Limits) validate() error {
 		if f.got < f.min {
 			return fmt.Errorf("%s is %d, want at least %d", f.name, f.got, f.min)
 		}
-		if f.got > math.MaxInt32 && f.name != limitWatchBytes { // gRPC has 32 bits for sizes and counts
+		if f.got > math.MaxInt32 && f.name != watch.LimitBytes { // gRPC has 32 bits for sizes and counts
 			return fmt.Errorf("%s is %d, want at most %d", f.name, f.got, math.MaxInt32)
 		}
 	}
@@ -202,24 +170,3 @@ func serverOptions(node nodeView, m *metrics, logger *slog.Logger) []grpc.Server
 		grpc.WaitForHandlers(true),
 	)
 }
-
-// withAnswerRoom gives each connection of l its own budget for large answers.
-func withAnswerRoom(l net.Listener) net.Listener { return roomyListener{l} }
-
-type roomyListener struct{ net.Listener }
-
-func (l roomyListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return &roomyConn{c, roomyAddr{c.RemoteAddr(), semaphore.NewWeighted(answerRoomBytes)}}, nil
-}
-
-type roomyConn struct {
-	net.Conn
-	remote roomyAddr
-}
-
-// RemoteAddr implements net.Conn. It is what gRPC tells handlers of the connection.
-func (c *roomyConn) RemoteAddr() net.Addr { return c.remote }

@@ -1,12 +1,12 @@
 package server
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -58,11 +58,7 @@ func TestLargestMessagesPass(t *testing.T) {
 	if answer := l.BatchBytesMax + l.ValueBytesMax; l.messageBytesMax() <= answer {
 		t.Errorf("messages of %d bytes, answers to batches of %d", l.messageBytesMax(), answer)
 	}
-	op := &store.Op{Kind: store.OpCompareAndSet, Key: []byte("k"), Old: make([]byte, l.ValueBytesMax), Value: []byte("v")}
-	if err := checkOp(op, l.store()); !errors.Is(err, errLimit) {
-		t.Errorf("two values that no entry carries: %v", err)
-	}
-	if entry := entryValuesMax + l.KeyBytesMax + messageOverhead; entry > transport.MessageBytesMax {
+	if entry := exec.EntryValuesMax + l.KeyBytesMax + messageOverhead; entry > transport.MessageBytesMax {
 		t.Errorf("entries of %d bytes, nodes exchange %d", entry, transport.MessageBytesMax)
 	}
 }

@@ -48,7 +48,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: full, health: newHealthService()}
 	n.control = control.New(n.controlConfig())
-	n.metrics = newMetrics(n)
+	n.metrics = newMetrics(n, n.control.ReplicaStatuses)
 	return n, nil
 }
 
@@ -112,7 +112,7 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	defer stopHTTP()
 	served := make(chan error, 1)
-	n.background.Go(func() { served <- grpcServer.Serve(withAnswerRoom(n.listener)) })
+	n.background.Go(func() { served <- grpcServer.Serve(withResponseBudget(n.listener)) })
 	address, _ := n.Address(n.NodeID())
 	n.cfg.Logger.Info("listening", "address", address, "incarnation", n.Incarnation())
 
@@ -137,13 +137,8 @@ func explainListen(flag string, err error) error {
 // newGRPCServer registers every service.
 func (n *Node) newGRPCServer() *grpc.Server {
 	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
-	kv := newKVService(n)
-	kv.durations = newOpDurations(n.metrics.requests)
-	kv.panicked, kv.count = n.metrics.pipelinePanic(n.cfg.Logger), n.metrics.pipelineError
-	n.metrics.watchReads(kv.reads.Stats)
-	kv.watches.goes = n.background.Go
-	n.metrics.watchWatches(&kv.watches.counts)
-	n.stopPipelines = sync.OnceFunc(func() { close(kv.stopping) })
+	kv := newKVService(n, execConfig(n, n.background.Go), n.metrics, n.cfg.Logger, n.background.Go)
+	n.stopPipelines = kv.Drain
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
 	admin.New(n.control, n.control, settings).Register(s)

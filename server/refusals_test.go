@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 )
 
 // sampleOps returns a valid operation of every kind that kv.proto has, by the name of its unary method.
@@ -107,14 +109,35 @@ func TestRequestsForAnotherClusterAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", method, d)
 		}
 	}
-	if r := f.replicas[1]; len(r.ops) != 0 || r.reads != 0 {
-		t.Errorf("the replica saw %d writes and %d reads", len(r.ops), r.reads)
+	if r := f.replicas[1]; len(r.Ops) != 0 || r.Reads != 0 {
+		t.Errorf("the replica saw %d writes and %d reads", len(r.Ops), r.Reads)
 	}
 	ctx = metadata.AppendToOutgoingContext(t.Context(), ostrakapb.ClusterIDKey, f.node.clusterID)
 	for method, d := range everyWayIn(ctx, t, f) {
 		if d != nil {
 			t.Errorf("%s, for the node's own cluster: %v", method, d)
 		}
+	}
+}
+
+type denyAll struct{}
+
+func (denyAll) Authorize(exec.Caller, exec.Access) error {
+	return reqerr.Field("denied", "by the test")
+}
+
+// No method of KV, present or future, reaches a replica without asking the Authorizer.
+func TestEveryMethodIsAuthorized(t *testing.T) {
+	node := newFakeNode(t)
+	node.authorizer = denyAll{}
+	f := serve(t, node)
+	for method, d := range everyWayIn(t.Context(), t, f) {
+		if d.GetField() != "denied" {
+			t.Errorf("%s: %v", method, d)
+		}
+	}
+	if r := f.replicas[1]; len(r.Ops) != 0 || r.Reads != 0 {
+		t.Errorf("the replica saw %d writes and %d reads", len(r.Ops), r.Reads)
 	}
 }
 
@@ -151,8 +174,8 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 		check("timeout", p.answers(1)[1].GetError(), "timeout_us")
 	}
 	for id, r := range f.replicas {
-		if len(r.ops) != 0 || r.reads != 0 {
-			t.Errorf("shard %d saw %d writes and %d reads", id, len(r.ops), r.reads)
+		if len(r.Ops) != 0 || r.Reads != 0 {
+			t.Errorf("shard %d saw %d writes and %d reads", id, len(r.Ops), r.Reads)
 		}
 	}
 	longest := time.Duration(math.MaxInt64).Microseconds()
@@ -177,7 +200,7 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 // Only a replica that has confirmed that it is current may call a position invalid. Any other sends the client on.
 func TestWatchAheadOfTheReplica(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	f.replicas[2].current = true
+	f.replicas[2].Current = true
 	ahead := &ostrakapb.WatchCreate{Watch: 1, Credit: endless, Behind: &ostrakapb.Position{Version: 1}}
 	wantReason(t, watchOf(t, f, 1, ahead).hear(), ostrakapb.Reason_REASON_NO_LEADER)
 	w := watchOf(t, f, 2, ahead)

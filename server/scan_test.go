@@ -95,6 +95,8 @@ func TestScanPageEndsAtItsBytes(t *testing.T) {
 		t.Errorf("pages of %v keys: values count that are not sent", pages)
 	}
 	node.limits.ScanBytesMax = 1
+	f = serve(t, node)
+	fillShard(t, f, 10, 241)
 	if got, pages := scanAll(t, f, &ostrakapb.ScanRequest{Shard: 1}); slices.Max(pages) != 1 || !slices.Equal(got, keys) {
 		t.Errorf("pages of %v items, each larger than a page", pages)
 	}
@@ -102,7 +104,7 @@ func TestScanPageEndsAtItsBytes(t *testing.T) {
 
 func TestScanOfAFollower(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	f.replicas[1].readErr = &raftfsm.NotLeaderError{Group: 1, Leader: "n2"}
+	f.replicas[1].ReadErr = &raftfsm.NotLeaderError{Group: 1, Leader: "n2"}
 	_, err := f.kv.Scan(t.Context(), &ostrakapb.ScanRequest{Shard: 1})
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_NOT_LEADER); d.GetLeaderNode() != "n2" || d.GetShard() != 1 {
 		t.Errorf("detail %v", d)
@@ -110,19 +112,4 @@ func TestScanOfAFollower(t *testing.T) {
 	if _, err := f.kv.Scan(t.Context(), &ostrakapb.ScanRequest{Shard: 1, Level: ostrakapb.ReadLevel_READ_LEVEL_STALE}); err != nil {
 		t.Error(err)
 	}
-}
-
-func FuzzDecodeCursor(f *testing.F) {
-	f.Add(encodeCursor([]byte("key")))
-	f.Add([]byte{cursorFormat})
-	f.Add([]byte{9, 9})
-	f.Fuzz(func(t *testing.T, cursor []byte) {
-		if len(cursor) == 0 {
-			return // no cursor
-		}
-		next, err := decodeCursor(cursor)
-		if err == nil && !bytes.Equal(encodeCursor(next), cursor) {
-			t.Errorf("%x decodes to %x, which encodes otherwise", cursor, next)
-		}
-	})
 }

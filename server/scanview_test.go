@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -83,10 +84,10 @@ func TestScanViewShowsOneMoment(t *testing.T) {
 func TestScanViewEnds(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	fillShard(t, f, 10, 1)
-	held := f.replicas[1].store
+	held := f.replicas[1].Store
 	one := func() *ostrakapb.ScanRequest { return &ostrakapb.ScanRequest{Limit: 1} }
 
-	_, _, err := view(t, f).page(&ostrakapb.ScanRequest{Cursor: encodeCursor([]byte("k"))})
+	_, _, err := view(t, f).page(&ostrakapb.ScanRequest{Cursor: []byte("\x01k")})
 	if d := wantReason(t, err, ostrakapb.Reason_REASON_INVALID); d.GetField() != "cursor" {
 		t.Errorf("field %q", d.GetField())
 	}
@@ -108,7 +109,7 @@ func TestScanViewEnds(t *testing.T) {
 		all = append(all, v)
 	}
 	_, _, err = view(t, f).page(one())
-	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != limitScanViews {
+	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != exec.LimitScanViews {
 		t.Errorf("limit %q", d.GetLimit())
 	}
 	for _, v := range all {
@@ -123,7 +124,7 @@ func TestScanViewEnds(t *testing.T) {
 	if _, _, err := last.page(one()); err != nil {
 		t.Errorf("after the others have ended: %v", err)
 	}
-	close(f.stopping)
+	f.service.Drain()
 	if _, more, err := last.page(one()); !more || err != nil {
 		t.Errorf("a node that is about to stop: %v", err)
 	}
@@ -142,9 +143,9 @@ func TestScanViewThatNobodyTakes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(scanViewLife + time.Minute) // virtual
+		time.Sleep(exec.SnapshotLifetime + time.Minute) // virtual
 		for range store.RangeViewsMax {
-			if _, err := f.replicas[1].store.FreezeRange(nil, nil); err != nil {
+			if _, err := f.replicas[1].Store.FreezeRange(nil, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -154,12 +155,12 @@ func TestScanViewThatNobodyTakes(t *testing.T) {
 // A panic in a stream's handler ends that stream, and not the node.
 func TestScanViewSurvivesAPanic(t *testing.T) {
 	f := serve(t, newFakeNode(t))
-	f.replicas[1].getPanics = true
+	f.replicas[1].GetPanics = true
 	_, _, err := view(t, f).page(new(ostrakapb.ScanRequest))
 	if status.Code(err) != codes.Internal {
 		t.Errorf("%v", err)
 	}
-	f.replicas[1].getPanics = false
+	f.replicas[1].GetPanics = false
 	if _, _, err := view(t, f).page(new(ostrakapb.ScanRequest)); err != nil {
 		t.Errorf("after a panic: %v", err)
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/server/internal/control"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -55,8 +57,8 @@ var statusTable = []statusRow{
 	{is: reqerr.ErrNotBootstrapped, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
 	{is: reqerr.ErrBootstrapUnfinished, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
 	{is: reqerr.ErrStarting, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
-	{is: errDamaged, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
-	{is: errAnswerFull, code: codes.ResourceExhausted, reason: ostrakapb.Reason_REASON_OVERLOADED, outcome: notDone, retryAfter: time.Millisecond},
+	{is: exec.ErrDamaged, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
+	{is: kvgrpc.ErrResponseFull, code: codes.ResourceExhausted, reason: ostrakapb.Reason_REASON_OVERLOADED, outcome: notDone, retryAfter: time.Millisecond},
 
 	// It says why, too, which may be one of the next.
 	{is: raftfsm.ErrTooOld, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_TOO_OLD, outcome: notDone},
@@ -70,21 +72,18 @@ var statusTable = []statusRow{
 	{is: raftfsm.ErrNoAudit, code: codes.Aborted, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
 	{is: raftfsm.ErrDeadline, code: codes.DeadlineExceeded, reason: ostrakapb.Reason_REASON_DEADLINE, outcome: notDone},
 	{is: raftfsm.ErrSessionUnknown, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_SESSION_UNKNOWN, outcome: notDone},
-	{is: errSessionsLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
-	{is: errBatchesLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
-	{is: errLeasesLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
+	{is: exec.ErrFormatLevel, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: reqerr.ErrDraining, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_DRAINING, outcome: notDone},
 	{is: store.ErrCompacted, code: codes.OutOfRange, reason: ostrakapb.Reason_REASON_COMPACTED, outcome: notDone},
 	{is: store.ErrViewBroken, code: codes.Aborted, reason: ostrakapb.Reason_REASON_VIEW_LOST, outcome: notDone},
-	{is: errScanTooLong, code: codes.Aborted, reason: ostrakapb.Reason_REASON_VIEW_LOST, outcome: notDone},
+	{is: exec.ErrSnapshotExpired, code: codes.Aborted, reason: ostrakapb.Reason_REASON_VIEW_LOST, outcome: notDone},
 	{is: raftfsm.ErrNoHistory, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: shard.ErrStaleEpoch, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_STALE_EPOCH, outcome: notDone},
 
 	{is: reqerr.ErrLimit, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
-	{is: errLimit, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: store.ErrKeyTooLarge, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
 	{is: store.ErrValueTooLarge, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_LIMIT, outcome: notDone},
-	{is: errCrossSlot, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_CROSS_SLOT, outcome: notDone},
+	{is: exec.ErrCrossSlot, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_CROSS_SLOT, outcome: notDone},
 	{is: reqerr.ErrField, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: store.ErrKeyEmpty, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "key"},
 	{is: store.ErrTTLInvalid, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "ttl_ms"},
@@ -101,7 +100,7 @@ var statusTable = []statusRow{
 	{is: ErrBootstrapRequest, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "bootstrap"},
 	{is: ErrNodeUnreachable, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
 	{is: ErrConfig, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "address"},
-	{is: errWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
+	{is: exec.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrStranger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongNode, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
@@ -113,9 +112,9 @@ var statusTable = []statusRow{
 	{is: transport.ErrReplaced, code: codes.Aborted, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
 	{is: shard.ErrInvalidMap, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "map"},
 
-	{is: errNoLease, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NO_LEASE, outcome: notDone},
-	{is: errNotInteger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_INTEGER, outcome: notDone},
-	{is: errOverflow, code: codes.OutOfRange, reason: ostrakapb.Reason_REASON_OVERFLOW, outcome: notDone},
+	{is: exec.ErrNoLease, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NO_LEASE, outcome: notDone},
+	{is: exec.ErrNotInteger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_INTEGER, outcome: notDone},
+	{is: exec.ErrOverflow, code: codes.OutOfRange, reason: ostrakapb.Reason_REASON_OVERFLOW, outcome: notDone},
 
 	// What a context ends does not say how far it had come.
 	{is: context.DeadlineExceeded, code: codes.DeadlineExceeded, reason: ostrakapb.Reason_REASON_OUTCOME_UNKNOWN, outcome: outcomeUnknown},
@@ -152,19 +151,13 @@ func (e explainer) status(err error) error {
 	}
 	s, encodeErr := status.New(row.code, err.Error()).WithDetails(e.detailOf(row, err))
 	if encodeErr != nil {
-		panic(fmt.Sprintf("server: an ErrorDetail does not encode: %v", encodeErr))
+		panic(fmt.Sprintf("server: cannot encode an ErrorDetail: %v", encodeErr))
 	}
 	return s.Err()
 }
 
-// detail is what status attaches, for one failed operation of a batch.
-func (e explainer) detail(err error) *ostrakapb.ErrorDetail {
-	row, _ := rowOf(err)
-	return e.detailOf(row, err)
-}
-
-// explain is detail, with the code that status would give.
-func (e explainer) explain(err error) (codes.Code, *ostrakapb.ErrorDetail) {
+// Explain implements kvgrpc.Explainer.
+func (e explainer) Explain(err error) (codes.Code, *ostrakapb.ErrorDetail) {
 	row, _ := rowOf(err)
 	return row.code, e.detailOf(row, err)
 }
@@ -187,8 +180,8 @@ func (e explainer) detailOf(row statusRow, err error) *ostrakapb.ErrorDetail {
 	return d
 }
 
-// describeError is detail without what this node knows of the cluster.
-func describeError(err error) *ostrakapb.ErrorDetail {
+// Describe implements kvgrpc.Explainer.
+func (explainer) Describe(err error) *ostrakapb.ErrorDetail {
 	row, _ := rowOf(err)
 	return describeRow(row, err)
 }
@@ -217,11 +210,16 @@ func describeRow(row statusRow, err error) *ostrakapb.ErrorDetail {
 	if n, ok := errors.AsType[*control.NodeError](err); ok {
 		d.Node = string(n.Node)
 	}
-	if c, ok := errors.AsType[*crossSlotError](err); ok {
-		d.Keys = c.keys()
+	if c, ok := errors.AsType[*exec.CrossSlotError](err); ok {
+		d.Keys = [][]byte{truncateKey(c.First), truncateKey(c.Other)}
 	}
 	return d
 }
+
+// detailKeyBytesMax bounds a key in an ErrorDetail, which travels in an HTTP/2 header.
+const detailKeyBytesMax = 1 << 10
+
+func truncateKey(key []byte) []byte { return key[:min(len(key), detailKeyBytesMax)] }
 
 // addPlace says where the caller should have gone.
 func (e explainer) addPlace(d *ostrakapb.ErrorDetail, err error) {
@@ -251,9 +249,6 @@ func addLimit(d *ostrakapb.ErrorDetail, err error) {
 	}
 	if l, ok := errors.AsType[*reqerr.LimitError](err); ok {
 		d.Limit, d.LimitMax, d.LimitGot = l.Limit, int64(l.Max), int64(l.Got)
-	}
-	if l, ok := errors.AsType[*limitError](err); ok {
-		d.Limit, d.LimitMax, d.LimitGot = l.limit, int64(l.max), int64(l.got)
 	}
 	if m, ok := errors.AsType[*raftfsm.MemoryError](err); ok {
 		d.Limit, d.LimitMax, d.LimitGot, d.Node = limitMemory, m.Limit, m.Used, string(m.Node)

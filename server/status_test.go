@@ -11,6 +11,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -92,23 +93,24 @@ func TestErrorsNotInTheTable(t *testing.T) {
 
 func TestDetailsSayWhatPrograms(t *testing.T) {
 	e := explainer{newFakeNode(t)}
-	limited := e.detail(&store.LimitError{Limit: store.LimitKeyBytes, Got: 9, Max: 8})
+	detail := func(err error) *ostrakapb.ErrorDetail { return detailOf(t, e.status(err)) }
+	limited := detail(&store.LimitError{Limit: store.LimitKeyBytes, Got: 9, Max: 8})
 	if limited.GetLimit() != store.LimitKeyBytes || limited.GetLimitGot() != 9 || limited.GetLimitMax() != 8 {
 		t.Errorf("store's limit: %v", limited)
 	}
-	limited = e.detail(&limitError{limit: limitBatchOps, max: 8, got: 9})
-	if limited.GetLimit() != limitBatchOps || limited.GetLimitGot() != 9 || limited.GetLimitMax() != 8 {
+	limited = detail(reqerr.CheckLimit(exec.LimitBatchOps, 9, 8))
+	if limited.GetLimit() != exec.LimitBatchOps || limited.GetLimitGot() != 9 || limited.GetLimitMax() != 8 {
 		t.Errorf("own limit: %v", limited)
 	}
-	full := e.detail(&reqerr.ShardError{Shard: 3, Err: &raftfsm.MemoryError{Node: "n3", Used: 9, Limit: 8}})
+	full := detail(&reqerr.ShardError{Shard: 3, Err: &raftfsm.MemoryError{Node: "n3", Used: 9, Limit: 8}})
 	if full.GetNode() != "n3" || full.GetLimit() != limitMemory || full.GetLimitGot() != 9 || full.GetLimitMax() != 8 || full.GetShard() != 3 ||
 		full.GetReason() != ostrakapb.Reason_REASON_MEMORY || full.GetOutcome() != notDone {
 		t.Errorf("memory: %v", full)
 	}
-	if d := e.detail(reqerr.Field("ttl_ms", "negative")); d.GetField() != "ttl_ms" || d.GetReason() != ostrakapb.Reason_REASON_INVALID {
+	if d := detail(reqerr.Field("ttl_ms", "negative")); d.GetField() != "ttl_ms" || d.GetReason() != ostrakapb.Reason_REASON_INVALID {
 		t.Errorf("field: %v", d)
 	}
-	d := e.detail(&reqerr.ShardError{Shard: 3, Hint: "n2", Err: shard.ErrStaleEpoch})
+	d := detail(&reqerr.ShardError{Shard: 3, Hint: "n2", Err: shard.ErrStaleEpoch})
 	if d.GetShard() != 3 || d.GetLeaderNode() != "n2" || d.GetLeaderAddress() != "n2.test:7400" {
 		t.Errorf("place: %v", d)
 	}

@@ -16,6 +16,9 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/exec/exectest"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -24,7 +27,7 @@ import (
 type watcher struct {
 	t       *testing.T
 	f       *fakeServer
-	replica *fakeReplica
+	replica *exectest.Replica
 	stream  grpc.BidiStreamingClient[ostrakapb.WatchRequest, ostrakapb.WatchResponse]
 	// heard and ends are by watch, progress is the last.
 	heard    map[uint64][]*ostrakapb.Change
@@ -106,8 +109,8 @@ func (w *watcher) set(key, value string) store.Version {
 }
 
 func (w *watcher) at() *ostrakapb.Position {
-	_, at := w.replica.history.End()
-	return positionMessage(at)
+	_, at := w.replica.History.End()
+	return &ostrakapb.Position{Version: uint64(at.Version), Index: at.Index}
 }
 
 // tagged returns a key of shard 1.
@@ -138,14 +141,14 @@ func TestWatchTellsOfChanges(t *testing.T) {
 	w.set(k("p1"), "x")
 	w.set(k("q"), "x")
 	w.apply(&store.Op{Kind: store.OpDelete, Key: []byte(k("p1"))})
-	w.replica.mu.Lock()
-	w.replica.store.SetTime(1_000_600)
+	w.replica.Lock()
+	w.replica.Store.SetTime(1_000_600)
 	slot := uint16(shard.SlotOfString(k("a")))
-	if n := w.replica.store.Reap(slot, 1_000_600, 10); n != 1 {
+	if n := w.replica.Store.Reap(slot, 1_000_600, 10); n != 1 {
 		t.Errorf("%d reaped", n)
 	}
-	w.replica.history.Publish()
-	w.replica.mu.Unlock()
+	w.replica.History.Publish()
+	w.replica.Unlock()
 	w.until("all changes", func() bool {
 		return len(w.heard[1]) == 2 && len(w.heard[2]) == 2 && len(w.heard[3]) == 5 && len(w.heard[4]) == 6
 	})
@@ -170,7 +173,7 @@ func TestWatchTellsOfChanges(t *testing.T) {
 	// The same from the middle on: a resumed watch hears the rest.
 	w.ask(&ostrakapb.WatchRequest{Create: []*ostrakapb.WatchCreate{{Watch: 5, Behind: w.heard[3][2].GetPosition(), Credit: endless}}, Cancel: []uint64{3, 4}})
 	w.until("the rest", func() bool { return len(w.heard[5]) == 2 })
-	if n := f.watches.counts.watches.Load(); n != 3 {
+	if n := f.watches.Stats().Watches; n != 3 {
 		t.Errorf("%d watches are counted, want 3", n)
 	}
 }
@@ -187,13 +190,13 @@ func TestWatchPassesAVersionWithoutChanges(t *testing.T) {
 	w.until("progress", func() bool { return w.progress.GetPosition().GetVersion() == uint64(version) })
 }
 
-// A watch without credit is sent nothing, holds a bounded queue, and hears all that the history still holds when it gets credit;
+// A watch without credit is sent nothing, and hears all that the history still holds when it gets credit;
 // others of the stream are not held up by it.
 func TestWatchWithoutCreditHoldsNobodyUp(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	k := tagged(t, f)
 	w := watchOf(t, f, 1, &ostrakapb.WatchCreate{Watch: 1}, &ostrakapb.WatchCreate{Watch: 2, Credit: endless})
-	const writes = 3 * watchQueueMax
+	const writes = 768 // several times what the queue of a watch holds
 	for i := range writes {
 		w.set(k("k"), fmt.Sprint(i))
 	}
@@ -201,18 +204,6 @@ func TestWatchWithoutCreditHoldsNobodyUp(t *testing.T) {
 	if len(w.heard[1]) > 0 {
 		t.Errorf("%d changes without credit", len(w.heard[1]))
 	}
-	f.watches.mu.Lock()
-	hub := f.watches.hubs[1]
-	f.watches.mu.Unlock()
-	hub.mu.Lock()
-	for call := range hub.members {
-		call.mu.Lock()
-		if held := call.all[1]; held.state != watchStalled || len(held.queue) != watchQueueMax {
-			t.Errorf("%v is in state %d with a queue of %d", held, held.state, len(held.queue))
-		}
-		call.mu.Unlock()
-	}
-	hub.mu.Unlock()
 	w.until("progress without the one that lags", func() bool {
 		return w.progress != nil && len(w.progress.GetExcept()) == 1 && w.progress.GetExcept()[0] == 1
 	})
@@ -248,7 +239,7 @@ func TestWatchIsCompacted(t *testing.T) {
 	}
 	w.ask(&ostrakapb.WatchRequest{Credit: []*ostrakapb.WatchCredit{{Watch: 1, Bytes: endless}}})
 	w.until("the end of the slow one", func() bool { return w.ends[1] != nil })
-	if got := w.replica.history.Bytes(); got > 1<<20 {
+	if got := w.replica.History.Bytes(); got > 1<<20 {
 		t.Errorf("the history takes %d bytes", got)
 	}
 	end := w.ends[1]
@@ -265,7 +256,7 @@ func TestWatchIsCompacted(t *testing.T) {
 	if got := w.heard[4][0]; string(got.GetValue()) != "new" || w.ends[2] != nil || w.ends[4] != nil {
 		t.Errorf("it hears %v; ends %v", got, w.ends)
 	}
-	if got := f.watches.counts.compacted.Load(); got != 2 {
+	if got := f.watches.Stats().Compacted; got != 2 {
 		t.Errorf("%d counted as compacted, want the slow one and the late one", got)
 	}
 }
@@ -278,14 +269,14 @@ func TestWatchOverAReset(t *testing.T) {
 	w := watchOf(t, f, 1, &ostrakapb.WatchCreate{Watch: 1, Credit: endless})
 	w.set(k("k"), "1")
 	w.until("the first change", func() bool { return len(w.heard[1]) == 1 })
-	w.replica.mu.Lock()
-	w.replica.store.RaiseVersion(50) // the store is installed, the history is not reset yet
-	w.replica.mu.Unlock()
+	w.replica.Lock()
+	w.replica.Store.RaiseVersion(50) // the store is installed, the history is not reset yet
+	w.replica.Unlock()
 	w.ask(&ostrakapb.WatchRequest{Create: []*ostrakapb.WatchCreate{{Watch: 2, Credit: endless, Behind: ahead}}})
 	w.until("the second watch", func() bool { return w.progress.GetCreates() == 2 })
-	w.replica.mu.Lock()
-	w.replica.store.KeepHistory(w.replica.history)
-	w.replica.mu.Unlock()
+	w.replica.Lock()
+	w.replica.Store.KeepHistory(w.replica.History)
+	w.replica.Unlock()
 	w.until("the end", func() bool { return w.ends[1] != nil })
 	for w.set(k("k"), "2") < 52 {
 	}
@@ -303,12 +294,12 @@ func TestWatchStreamsEnd(t *testing.T) {
 		do   func(*watcher)
 		want ostrakapb.Reason
 	}{
-		{"life", func(w *watcher) { close(w.replica.ended) }, ostrakapb.Reason_REASON_NO_LEADER},
-		{"leaderless", func(w *watcher) { w.replica.mu.Lock(); w.replica.leader = ""; w.replica.mu.Unlock() }, ostrakapb.Reason_REASON_NO_LEADER},
-		{"drain", func(w *watcher) { close(w.f.stopping) }, ostrakapb.Reason_REASON_DRAINING},
+		{"life", func(w *watcher) { close(w.replica.Ended) }, ostrakapb.Reason_REASON_NO_LEADER},
+		{"leaderless", func(w *watcher) { w.replica.Lock(); w.replica.LeaderID = ""; w.replica.Unlock() }, ostrakapb.Reason_REASON_NO_LEADER},
+		{"drain", func(w *watcher) { w.f.service.Drain() }, ostrakapb.Reason_REASON_DRAINING},
 		{"number in use", func(w *watcher) { w.ask(&ostrakapb.WatchRequest{Create: []*ostrakapb.WatchCreate{{Watch: 1}}}) }, ostrakapb.Reason_REASON_INVALID},
 		{"too many at once", func(w *watcher) {
-			w.ask(&ostrakapb.WatchRequest{Create: make([]*ostrakapb.WatchCreate, watchCreatesMax+1)})
+			w.ask(&ostrakapb.WatchRequest{Create: make([]*ostrakapb.WatchCreate, watch.BacklogMax+1)})
 		}, ostrakapb.Reason_REASON_LIMIT},
 		{"client", func(w *watcher) {
 			if err := w.stream.CloseSend(); err != nil {
@@ -333,49 +324,11 @@ func TestWatchStreamsEnd(t *testing.T) {
 				wantReason(t, err, c.want)
 			}
 			f.grpc.Stop() // and waits for handlers
-			if n, b := f.watches.counts.watches.Load(), f.watches.counts.bytes.Load(); n != 0 || b != 0 || len(f.watches.hubs) != 0 {
-				t.Errorf("%d watches of %d bytes and %d hubs are left", n, b, len(f.watches.hubs))
+			if n, b := f.watches.Stats().Watches, f.watches.Stats().Bytes; n != 0 || b != 0 {
+				t.Errorf("%d watches of %d bytes are left", n, b)
 			}
 		})
 	}
-}
-
-// All watches of a stream may end before the client hears of it. That it goes on telling of room, and begins others, is not held against it; but it
-// can't make more and more of them.
-func TestManyEndsAreNotTheClientsFault(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		node := newFakeNode(t)
-		kv := newKVService(node)
-		hub, err := kv.watches.acquire(1, newFakeReplicas(node.m)[1])
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer kv.watches.release(hub)
-		for _, closes := range []bool{false, true} {
-			s := &watchCall{hub: hub, hubs: kv.watches, limits: node.Limits(), explain: kv.explain, wake: make(chan struct{}, 1), all: make(map[uint64]*watch),
-				ends: make([]*ostrakapb.WatchEnd, watchCreatesMax+1)}
-			s.told.L = &s.mu
-			hub.attach(s)
-			if err := s.take(&ostrakapb.WatchRequest{Credit: []*ostrakapb.WatchCredit{{Watch: 1, Bytes: 1}}}); err != nil {
-				t.Errorf("credit: %v", err)
-			}
-			taken := make(chan error, 1)
-			go func() { taken <- s.take(&ostrakapb.WatchRequest{Create: []*ostrakapb.WatchCreate{{Watch: 1}}}) }()
-			synctest.Wait()
-			if len(taken) > 0 {
-				t.Errorf("another watch did not wait: %v", <-taken)
-			}
-			if closes {
-				s.close()
-			} else {
-				s.next() // by the sender
-			}
-			if err := <-taken; err != nil {
-				t.Errorf("another watch: %v", err)
-			}
-			s.close()
-		}
-	})
 }
 
 // Ends that fill a message don't cost a watch its turn: nobody would give it another.
@@ -389,7 +342,7 @@ func TestWatchKeepsItsTurnBesideManyEnds(t *testing.T) {
 		}
 	}
 	creates := []*ostrakapb.WatchCreate{{Watch: 1, Credit: endless}}
-	for i := range 20 * watchMessageBytes / endBytes { // all are taken before the stream's sender begins
+	for i := range 2560 { // 20 messages full; all are taken before the stream's sender begins
 		creates = append(creates, &ostrakapb.WatchCreate{Watch: uint64(2 + i), Start: []byte("b"), End: []byte("a")})
 	}
 	w := watchOf(t, f, 1, creates...)
@@ -417,7 +370,7 @@ func TestWatchRefusals(t *testing.T) {
 			t.Errorf("watch %d: %v", number, got)
 		}
 	}
-	if w.ends[5].GetError().GetLimit() != limitWatchBytes || w.ends[7].GetError().GetLimit() != limitWatches {
+	if w.ends[5].GetError().GetLimit() != watch.LimitBytes || w.ends[7].GetError().GetLimit() != watch.LimitWatches {
 		t.Errorf("limits: %v, %v", w.ends[5], w.ends[7])
 	}
 	w.set(k("k"), "v")
@@ -433,9 +386,9 @@ func TestWatchRefusals(t *testing.T) {
 		"stopped":       {3, raftfsm.ErrStopped, ostrakapb.Reason_REASON_NO_LEADER},
 	} {
 		if r := f.replicas[shard.ID(c.shard)]; r != nil {
-			r.mu.Lock()
-			r.changesErr = c.err
-			r.mu.Unlock()
+			r.Lock()
+			r.ChangesErr = c.err
+			r.Unlock()
 		}
 		stream, err := f.kv.Watch(t.Context())
 		if err == nil {
@@ -462,11 +415,11 @@ func TestPositionIsBehindWhatWasWritten(t *testing.T) {
 	if err != nil || got.GetPosition().GetVersion() != 3 || got.GetPosition().GetIndex() != store.LastIndex {
 		t.Errorf("%v, %v", got, err)
 	}
-	_, err = f.kv.Position(t.Context(), &ostrakapb.PositionRequest{Shard: 1, UsedKeys: make([][]byte, usedKeysMax+1)})
-	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != limitUsedKeys {
+	_, err = f.kv.Position(t.Context(), &ostrakapb.PositionRequest{Shard: 1, UsedKeys: make([][]byte, exec.UsedKeysMax+1)})
+	if d := wantReason(t, err, ostrakapb.Reason_REASON_LIMIT); d.GetLimit() != exec.LimitUsedKeys {
 		t.Errorf("%v", d)
 	}
-	f.replicas[1].readErr = &raftfsm.NotLeaderError{Group: 1, Leader: "n2"}
+	f.replicas[1].ReadErr = &raftfsm.NotLeaderError{Group: 1, Leader: "n2"}
 	if _, err := f.kv.Position(t.Context(), &ostrakapb.PositionRequest{Shard: 1}); err == nil {
 		t.Error("a follower gave a position")
 	} else if d := wantReason(t, err, ostrakapb.Reason_REASON_NOT_LEADER); d.GetLeaderNode() != "n2" {
@@ -489,7 +442,7 @@ func TestWatchTellsAtOnceHowFarItIs(t *testing.T) {
 			return w.progress.GetPosition().GetVersion() >= want.GetVersion() && len(w.progress.GetExcept()) == 0
 		})
 	}
-	if took := time.Since(began); took > times*watchBeat/2 {
+	if took := time.Since(began); took > times*watch.Heartbeat/2 {
 		t.Errorf("%d times it took %s: it waits for the beat", times, took)
 	}
 	ahead := w.at()
@@ -499,35 +452,6 @@ func TestWatchTellsAtOnceHowFarItIs(t *testing.T) {
 	w.until("the change and what comes after it", func() bool { return w.progress.GetPosition().GetVersion() >= ahead.Version && len(w.heard[1]) > 0 })
 	if c := w.heard[1][0]; string(c.GetKey()) != key("a") || c.GetValue() != nil {
 		t.Errorf("%v", c)
-	}
-}
-
-// TestCancelledWatchesLeaveNothing behind, though the stream's client reads nothing, so that none of them gets its turn.
-func TestCancelledWatchesLeaveNothing(t *testing.T) {
-	f := serve(t, newFakeNode(t))
-	hub, err := f.watches.acquire(1, f.replicas[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.watches.release(hub)
-	s := &watchCall{hub: hub, hubs: f.watches, limits: f.node.Limits(), explain: explainer{f.node}, wake: make(chan struct{}, 1), all: make(map[uint64]*watch)}
-	hub.attach(s)
-	defer s.close()
-	const rounds, atOnce = 50, 1000
-	for round := range uint64(rounds) {
-		var begin, end ostrakapb.WatchRequest
-		for i := range uint64(atOnce) {
-			n := round*atOnce + i
-			begin.Create = append(begin.Create, &ostrakapb.WatchCreate{Watch: n, Credit: endless})
-			begin.Credit = append(begin.Credit, &ostrakapb.WatchCredit{Watch: n, Bytes: 1})
-			end.Cancel = append(end.Cancel, n)
-		}
-		if err := errors.Join(s.take(&begin), s.take(&end)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if n := len(s.turns); n > watchCreatesMax {
-		t.Errorf("%d of %d watches that were cancelled still wait for their turn", n, rounds*atOnce)
 	}
 }
 
@@ -557,7 +481,7 @@ func TestWatchOfManyKeysKeepsUpBesideMany(t *testing.T) {
 			}
 		})
 		w.until("all changes", func() bool { return len(w.heard[0]) == keys*rounds || len(w.ends) > 0 })
-		if late := time.Since(began) - rounds*time.Millisecond; late > watchGatherMax || len(w.ends) > 0 {
+		if late := time.Since(began) - rounds*time.Millisecond; late > 8*time.Millisecond || len(w.ends) > 0 {
 			t.Errorf("%d changes came, the last %s late; ends: %v", len(w.heard[0]), late, w.ends)
 		}
 	})

@@ -19,7 +19,7 @@ func TestAnswersThatNobodyTakes(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	const valueBytes, asked = 8 << 20, 40
 	key := []byte("k")
-	f.replicas.of(f.node.m, "k").store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: make([]byte, valueBytes)})
+	f.replicas.Of(f.node.m, "k").Store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: make([]byte, valueBytes)})
 	ask := func(ctx context.Context) grpc.ClientStream {
 		return askAlone(ctx, t, f, ostrakapb.KV_Get_FullMethodName, &ostrakapb.GetRequest{Key: key})
 	}
@@ -36,9 +36,9 @@ func TestAnswersThatNobodyTakes(t *testing.T) {
 	grown := 0
 	soon(t, "the node holds no more answers than there is room for", func() bool { // handlers that have just been made to wait may still be letting go of theirs
 		grown = heapBytes() - before
-		return grown <= answerRoomBytes+4*valueBytes
+		return grown <= responseBudgetBytes+4*valueBytes
 	})
-	if grown < answerRoomBytes/2 {
+	if grown < responseBudgetBytes/2 {
 		t.Errorf("the node holds %d MiB of answers: that tests nothing", grown>>20)
 	}
 	drop() // what is dropped gives its room back as well
@@ -75,14 +75,14 @@ func TestAnswersToBatchesThatNobodyTakes(t *testing.T) {
 	f := serve(t, newFakeNode(t))
 	const valueBytes, asked = 8 << 20, 14
 	key := []byte("k")
-	f.replicas.of(f.node.m, "k").store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: make([]byte, valueBytes)})
+	f.replicas.Of(f.node.m, "k").Store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: make([]byte, valueBytes)})
 	for _, other := range []*ostrakapb.Op{{Op: &ostrakapb.Op_Ttl{Ttl: &ostrakapb.TTLRequest{Key: key}}}, {Op: &ostrakapb.Op_Touch{Touch: &ostrakapb.TouchRequest{Key: key}}}} {
 		before := heapBytes()
 		ctx, drop := context.WithTimeout(t.Context(), time.Hour)
 		for range asked {
 			askAlone(ctx, t, f, ostrakapb.KV_Batch_FullMethodName, &ostrakapb.BatchRequest{Ops: append(getOps(0, "k"), other)})
 		}
-		soon(t, "the node holds no more answers than there is room for", func() bool { return heapBytes()-before <= answerRoomBytes+4*valueBytes })
+		soon(t, "the node holds no more answers than there is room for", func() bool { return heapBytes()-before <= responseBudgetBytes+4*valueBytes })
 		drop()
 		soon(t, "nothing is held after all was dropped", func() bool { return heapBytes()-before <= 4*valueBytes })
 	}

@@ -1,36 +1,36 @@
-package server
+package watch
 
 import (
 	"bytes"
 	"math/rand/v2"
 )
 
-// watchIndex finds the watches that a key belongs to. Watches of single keys are found by hash, those of ranges (prefixes among them)
-// in a treap ordered by where they begin, each node of which knows how far its subtree reaches:
+// index finds the watches that contain a key. Watches of single keys are in a hash table. Watches of ranges are in an
+// interval tree: a treap ordered by start, in which each node knows the highest end in its subtree (its reach).
 //
-//	             [d,k) reaches ∞
-//	            /               \          a key looks into a subtree only if that reaches beyond it, and into a
-//	[b,c) reaches m           [h,∞)        right one only if it is not before the node's own begin
+//	             [d,k) reach ∞
+//	            /             \        A lookup enters a subtree only if its reach is above the key,
+//	[b,c) reach m             [h,∞)    and a right subtree only if the key is not below the node's start.
 //	   \
-//	  [c,m) reaches m
+//	  [c,m) reach m
 //
-// A watch is in one index at most. Looking up takes time in proportion to what is found, and to the logarithm of what there is.
-type watchIndex struct {
+// A watch is in at most one index.
+type index struct {
 	keys   map[string][]*watch
 	ranges *watch
 	count  int
 }
 
-// watchNode is a watch's place in an index.
-type watchNode struct {
+// indexNode is a watch's place in an index.
+type indexNode struct {
 	left, right *watch
 	priority    uint64
-	// reach is the latest end in the subtree; endless: there is one without a bound.
+	// reach is the highest end in the subtree, unless one of its ranges is endless.
 	reach   []byte
 	endless bool
 }
 
-func (x *watchIndex) add(w *watch) {
+func (x *index) add(w *watch) {
 	x.count++
 	if w.single {
 		if x.keys == nil {
@@ -39,16 +39,16 @@ func (x *watchIndex) add(w *watch) {
 		x.keys[string(w.start)] = append(x.keys[string(w.start)], w)
 		return
 	}
-	w.node = watchNode{priority: rand.Uint64()}
+	w.node = indexNode{priority: rand.Uint64()}
 	x.ranges = x.ranges.insert(w)
 }
 
 // remove takes a watch out that is in the index.
-func (x *watchIndex) remove(w *watch) {
+func (x *index) remove(w *watch) {
 	x.count--
 	if !w.single {
 		x.ranges = x.ranges.remove(w)
-		w.node = watchNode{}
+		w.node = indexNode{}
 		return
 	}
 	same := x.keys[string(w.start)]
@@ -68,7 +68,7 @@ func (x *watchIndex) remove(w *watch) {
 }
 
 // match appends the watches that a key belongs to.
-func (x *watchIndex) match(key []byte, to []*watch) []*watch {
+func (x *index) match(key []byte, to []*watch) []*watch {
 	if len(x.keys) > 0 {
 		to = append(to, x.keys[string(key)]...)
 	}
@@ -76,21 +76,21 @@ func (x *watchIndex) match(key []byte, to []*watch) []*watch {
 }
 
 // drain takes all watches out and calls fn for each.
-func (x *watchIndex) drain(fn func(*watch)) {
+func (x *index) drain(fn func(*watch)) {
 	keys, ranges := x.keys, x.ranges
-	*x = watchIndex{}
+	*x = index{}
 	for _, same := range keys {
 		for _, w := range same {
 			fn(w)
 		}
 	}
 	ranges.each(func(w *watch) {
-		w.node = watchNode{}
+		w.node = indexNode{}
 		fn(w)
 	})
 }
 
-// before is the order of the treap; numbers tell watches of one range apart.
+// before is the order of the treap; serial numbers break ties.
 func (w *watch) before(other *watch) bool {
 	if c := bytes.Compare(w.start, other.start); c != 0 {
 		return c < 0
@@ -117,15 +117,15 @@ func (w *watch) insert(added *watch) *watch {
 	return w
 }
 
-// split cuts the subtree w into what comes before a watch and what comes behind it.
-func (w *watch) split(at *watch) (before, behind *watch) {
+// split cuts the subtree w into what comes before a watch and what comes after it.
+func (w *watch) split(at *watch) (before, after *watch) {
 	if w == nil {
 		return nil, nil
 	}
 	if w.before(at) {
-		w.node.right, behind = w.node.right.split(at)
+		w.node.right, after = w.node.right.split(at)
 		w.measure()
-		return w, behind
+		return w, after
 	}
 	before, w.node.left = w.node.left.split(at)
 	w.measure()
@@ -165,7 +165,7 @@ func merge(a, b *watch) *watch {
 	return b
 }
 
-// measure works out how far the subtree reaches.
+// measure recomputes the subtree's reach.
 func (w *watch) measure() {
 	w.node.reach, w.node.endless = w.end, len(w.end) == 0
 	for _, below := range []*watch{w.node.left, w.node.right} {

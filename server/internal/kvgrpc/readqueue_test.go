@@ -1,4 +1,4 @@
-package server
+package kvgrpc
 
 import (
 	"context"
@@ -11,15 +11,17 @@ import (
 
 	"google.golang.org/grpc"
 
-	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/exec/exectest"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
 // heldStream is a Pipeline whose client takes an answer when the test does.
 type heldStream struct {
-	grpc.BidiStreamingServer[ostrakapb.PipelineRequest, ostrakapb.PipelineResponse]
+	grpc.BidiStreamingServer[pb.PipelineRequest, pb.PipelineResponse]
 	ctx     context.Context
 	asked   chan []byte // closed: the client has closed its side
 	answers chan []byte
@@ -33,12 +35,12 @@ func (s *heldStream) RecvMsg(m any) error {
 	if !more {
 		return io.EOF
 	}
-	m.(*ostrakapb.PipelineFrame).Bytes = message
+	m.(*pb.PipelineFrame).Bytes = message
 	return nil
 }
 
 func (s *heldStream) SendMsg(m any) error {
-	buffers, err := ostrakapb.Codec{}.Marshal(m)
+	buffers, err := pb.Codec{}.Marshal(m)
 	if err != nil {
 		return err
 	}
@@ -48,19 +50,19 @@ func (s *heldStream) SendMsg(m any) error {
 }
 
 // ask sends one operation in a message of its own, and returns its number.
-func (s *heldStream) ask(t *testing.T, op *ostrakapb.Op, patience time.Duration) uint64 {
-	encoded, err := ostrakapb.AppendOp(nil, op)
+func (s *heldStream) ask(t *testing.T, op *pb.Op, patience time.Duration) uint64 {
+	encoded, err := pb.AppendOp(nil, op)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.number++
-	s.asked <- ostrakapb.AppendCall(nil, s.number, patience.Microseconds(), encoded)
+	s.asked <- pb.AppendCall(nil, s.number, patience.Microseconds(), encoded)
 	return s.number
 }
 
 // take reads the answers of a message.
-func (s *heldStream) take(t *testing.T, message []byte, answered func(number uint64, r *ostrakapb.OpResult)) {
-	for answers := ostrakapb.ReadAnswers(message); ; {
+func (s *heldStream) take(t *testing.T, message []byte, answered func(number uint64, r *pb.OpResult)) {
+	for answers := pb.ReadAnswers(message); ; {
 		number, body, more, err := answers.Next()
 		if err != nil {
 			t.Fatal(err)
@@ -68,7 +70,7 @@ func (s *heldStream) take(t *testing.T, message []byte, answered func(number uin
 		if !more {
 			return
 		}
-		r, err := ostrakapb.ReadResult(body)
+		r, err := pb.ReadResult(body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +80,7 @@ func (s *heldStream) take(t *testing.T, message []byte, answered func(number uin
 
 // valueReplicas hold the same value under every key.
 type valueReplicas struct {
-	fakeReplicas
+	exectest.Replicas
 	value []byte
 	gets  atomic.Int64
 	// stuck, unless it is nil, is what the first Get waits for.
@@ -86,21 +88,21 @@ type valueReplicas struct {
 }
 
 type valueReplica struct {
-	*fakeReplica
+	*exectest.Replica
 	all *valueReplicas
 }
 
-func (all *valueReplicas) replica(id shard.ID) (replica, bool) {
-	return valueReplica{all.fakeReplicas[id], all}, true
+func (all *valueReplicas) find(id shard.ID) (exec.Replica, bool) {
+	return valueReplica{all.Replicas[id], all}, true
 }
 
-func (r valueReplica) open(ctx context.Context, d raftfsm.Demand) (reader, error) {
-	from, err := r.fakeReplica.open(ctx, d)
-	return &valueReader{reader: from, all: r.all, atOnce: d.AtOnce}, err
+func (r valueReplica) Open(ctx context.Context, d raftfsm.Demand) (exec.Reader, error) {
+	from, err := r.Replica.Open(ctx, d)
+	return &valueReader{Reader: from, all: r.all, atOnce: d.AtOnce}, err
 }
 
 type valueReader struct {
-	reader
+	exec.Reader
 	all    *valueReplicas
 	waits  func()
 	atOnce bool
@@ -122,10 +124,11 @@ func (r *valueReader) Get(_, dst []byte) ([]byte, store.Meta, bool, error) {
 // streamTest runs a stream to a node whose values are that large. It ends when the test does and all is answered.
 func streamTest(t *testing.T, valueBytes int, test func(t *testing.T, s *heldStream, all *valueReplicas)) {
 	synctest.Test(t, func(t *testing.T) {
-		node := newFakeNode(t)
-		kv := newKVService(node)
-		all := &valueReplicas{fakeReplicas: newFakeReplicas(node.m), value: make([]byte, valueBytes)}
-		kv.replicas = all
+		node := exectest.NewNode(t)
+		all := &valueReplicas{Replicas: node.Replicas, value: make([]byte, valueBytes)}
+		cfg := node.Config()
+		cfg.Replica = all.find
+		kv := newService(cfg)
 		s := &heldStream{ctx: t.Context(), asked: make(chan []byte), answers: make(chan []byte)}
 		ended := make(chan error, 1)
 		go func() { ended <- kv.Pipeline(s) }()
@@ -144,8 +147,8 @@ func streamTest(t *testing.T, valueBytes int, test func(t *testing.T, s *heldStr
 	})
 }
 
-func readOf(i int) *ostrakapb.Op {
-	return &ostrakapb.Op{Op: &ostrakapb.Op_Get{Get: &ostrakapb.GetRequest{Key: fmt.Appendf(nil, "key-%04d", i)}}}
+func readOf(i int) *pb.Op {
+	return &pb.Op{Op: &pb.Op_Get{Get: &pb.GetRequest{Key: fmt.Appendf(nil, "key-%04d", i)}}}
 }
 
 // TestLargeValuesWaitInTheStore: a client asks for hundreds of large values, each in a message of its own, and takes none. Few of them are in memory
@@ -157,14 +160,14 @@ func TestLargeValuesWaitInTheStore(t *testing.T) {
 			s.ask(t, readOf(i), time.Hour)
 		}
 		synctest.Wait()
-		if n := all.gets.Load(); n < 1 || n > 2+makersMax {
+		if n := all.gets.Load(); n < 1 || n > 2+turnsMax {
 			t.Errorf("%d values were read", n)
 		}
-		write := s.ask(t, setOps(func(int) []byte { return nil }, "k")[0], time.Hour)
+		write := s.ask(t, setOp("k", nil), time.Hour)
 		synctest.Wait()
 		answered := make(map[uint64]bool)
 		for message := 1; len(answered) < reads+1; message++ {
-			s.take(t, <-s.answers, func(number uint64, r *ostrakapb.OpResult) {
+			s.take(t, <-s.answers, func(number uint64, r *pb.OpResult) {
 				if r.GetError() != nil || answered[number] {
 					t.Errorf("call %d: %v, before: %v", number, r.GetError(), answered[number])
 				}
@@ -181,28 +184,28 @@ func TestLargeValuesWaitInTheStore(t *testing.T) {
 // Calls come in messages with megabytes that are refused, and wait: reads since the client takes no answers, writes since their shard stands still.
 func TestCallsThatWaitHoldNoMessages(t *testing.T) {
 	const messages, junkBytes = 40, 4 << 20
-	for name, call := range map[string]func(i int) *ostrakapb.Op{
+	for name, call := range map[string]func(i int) *pb.Op{
 		"reads":  readOf,
-		"writes": func(i int) *ostrakapb.Op { return setOps(func(int) []byte { return []byte("v") }, fmt.Sprint(i))[0] },
+		"writes": func(i int) *pb.Op { return setOp(fmt.Sprint(i), []byte("v")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			streamTest(t, 1<<20, func(t *testing.T, s *heldStream, all *valueReplicas) {
 				before, held := heapBytes(), make(chan struct{})
 				defer close(held)
-				for _, r := range all.fakeReplicas {
-					r.held = held
+				for _, r := range all.Replicas {
+					r.Held = held
 				}
-				junk, err := ostrakapb.AppendOp(nil, &ostrakapb.Op{Op: &ostrakapb.Op_Set{Set: &ostrakapb.SetRequest{Key: []byte("k"), Value: make([]byte, junkBytes), TtlMs: -1}}})
+				junk, err := pb.AppendOp(nil, &pb.Op{Op: &pb.Op_Set{Set: &pb.SetRequest{Key: []byte("k"), Value: make([]byte, junkBytes), TtlMs: -1}}})
 				if err != nil {
 					t.Fatal(err)
 				}
 				for i := range messages {
-					op, err := ostrakapb.AppendOp(nil, call(i))
+					op, err := pb.AppendOp(nil, call(i))
 					if err != nil {
 						t.Fatal(err)
 					}
-					message := ostrakapb.AppendCall(nil, uint64(2*i+1), time.Hour.Microseconds(), op)
-					s.asked <- ostrakapb.AppendCall(message, uint64(2*i+2), time.Hour.Microseconds(), junk)
+					message := pb.AppendCall(nil, uint64(2*i+1), time.Hour.Microseconds(), op)
+					s.asked <- pb.AppendCall(message, uint64(2*i+2), time.Hour.Microseconds(), junk)
 				}
 				synctest.Wait()
 				if grown, most := heapBytes()-before, messages*junkBytes/4; grown > most {
@@ -217,10 +220,10 @@ func TestCallsThatWaitHoldNoMessages(t *testing.T) {
 func TestPreviousValuesDoNotPileUp(t *testing.T) {
 	const writes, valueBytes = 200, 1 << 20
 	streamTest(t, 0, func(t *testing.T, s *heldStream, all *valueReplicas) {
-		s.ask(t, setOps(func(int) []byte { return make([]byte, valueBytes) }, "k")[0], time.Hour)
+		s.ask(t, setOp("k", make([]byte, valueBytes)), time.Hour)
 		<-s.answers
-		refused := &ostrakapb.Op{Op: &ostrakapb.Op_Set{Set: &ostrakapb.SetRequest{Key: []byte("k"), ReturnPrevious: true,
-			Condition: &ostrakapb.Condition{Condition: &ostrakapb.Condition_IfAbsent{IfAbsent: true}}}}}
+		refused := &pb.Op{Op: &pb.Op_Set{Set: &pb.SetRequest{Key: []byte("k"), ReturnPrevious: true,
+			Condition: &pb.Condition{Condition: &pb.Condition_IfAbsent{IfAbsent: true}}}}}
 		asked := make(chan struct{})
 		go func() {
 			defer close(asked)
@@ -230,8 +233,8 @@ func TestPreviousValuesDoNotPileUp(t *testing.T) {
 		}()
 		synctest.Wait()
 		submits := 0
-		for _, r := range all.fakeReplicas {
-			submits += r.submits
+		for _, r := range all.Replicas {
+			submits += r.Submits
 		}
 		if most := 100; submits > most { // those that wait to be sent, and those that were taken before it showed how large they are
 			t.Errorf("%d values of %d bytes are in memory, want %d at most", submits, valueBytes, most)
@@ -274,7 +277,7 @@ func TestReadsPassOneThatWaits(t *testing.T) {
 		for answered := 0; answered < 49; {
 			select {
 			case message := <-s.answers:
-				s.take(t, message, func(uint64, *ostrakapb.OpResult) { answered++ })
+				s.take(t, message, func(uint64, *pb.OpResult) { answered++ })
 			case <-time.After(time.Minute):
 				t.Fatalf("%d were answered", answered)
 			}
@@ -287,10 +290,10 @@ func TestReadsPassOneThatWaits(t *testing.T) {
 func TestALoneReadByLease(t *testing.T) {
 	streamTest(t, 10, func(t *testing.T, s *heldStream, all *valueReplicas) {
 		read := readOf(1)
-		read.GetGet().Level = ostrakapb.ReadLevel_READ_LEVEL_LEASE
+		read.GetGet().Level = pb.ReadLevel_READ_LEVEL_LEASE
 		next := func(want uint64) {
 			t.Helper()
-			s.take(t, <-s.answers, func(number uint64, r *ostrakapb.OpResult) {
+			s.take(t, <-s.answers, func(number uint64, r *pb.OpResult) {
 				if number != want || len(r.GetGet().GetValue()) != 10 {
 					t.Errorf("call %d is answered, want %d: %v", number, want, r)
 				}
@@ -331,7 +334,7 @@ func TestOverloadedStreamStaysUseful(t *testing.T) {
 				message := <-s.answers
 				time.Sleep(time.Duration(len(message)) * each / valueBytes)
 				now := time.Since(began)
-				s.take(t, message, func(number uint64, r *ostrakapb.OpResult) {
+				s.take(t, message, func(number uint64, r *pb.OpResult) {
 					switch waited := now - time.Duration(asked[number-1].Load()); {
 					case r.GetError() != nil:
 						refused++

@@ -1,4 +1,4 @@
-package server
+package watch
 
 import (
 	"bytes"
@@ -9,7 +9,7 @@ import (
 )
 
 // An index finds what a look at every watch would find, whatever was added and removed before.
-func TestWatchIndexFindsWhatAListFinds(t *testing.T) {
+func TestIndexFindsWhatAListFinds(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	key := func() []byte {
 		k := make([]byte, 1+random.IntN(4))
@@ -18,7 +18,7 @@ func TestWatchIndexFindsWhatAListFinds(t *testing.T) {
 		}
 		return k
 	}
-	var x watchIndex
+	var x index
 	var all []*watch
 	for serial := range uint64(20_000) {
 		switch n := random.IntN(10); {
@@ -80,7 +80,7 @@ func BenchmarkWatchIndex(b *testing.B) {
 	const watches = 10_000
 	for _, kind := range []string{"keys", "prefixes", "nested"} {
 		b.Run(kind, func(b *testing.B) {
-			var x watchIndex
+			var x index
 			for i := range uint64(watches) {
 				w := &watch{serial: i, start: fmt.Appendf(nil, "user:%06d:", i)}
 				switch kind {

@@ -1,0 +1,156 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// ReadKind says what a Read returns.
+type ReadKind uint8
+
+const (
+	ReadValue ReadKind = iota // a key's value and metadata
+	ReadMeta                  // its metadata alone
+	// ReadKinds is the number of kinds.
+	ReadKinds
+)
+
+// Read is a read of one key.
+type Read struct {
+	Kind ReadKind
+	Key  []byte
+	// Number and Deadline are for the front end that queues the read in a Dispatcher.
+	Number   uint64
+	Deadline time.Time
+	// demand is set if the read asks for more than its level.
+	demand *raftfsm.Demand
+}
+
+// ReadResult is what a Read found.
+type ReadResult struct {
+	Found      bool
+	Leased     bool
+	Value      []byte
+	ValueBytes int
+	Version    store.Version
+	TTL        time.Duration // 0 if the key does not expire
+	// State is zero where a ReadValue that is not stale found its key: Version says as much, for less.
+	State State
+}
+
+// State identifies the state of a shard that a read saw.
+type State struct {
+	Seen raftfsm.Seen
+	// Age is set for a stale read: it saw every write acknowledged longer ago than this. 0 if unknown.
+	Age time.Duration
+}
+
+// Read carries out one read, and waits for other nodes if its demand requires that.
+func (c *Call) Read(ctx context.Context, r Read, d raftfsm.Demand) (result ReadResult, err error) {
+	to, err := c.prepareRead(&r, d)
+	if err != nil {
+		return result, err
+	}
+	view, err := to.open(ctx, d)
+	if err != nil {
+		return result, err
+	}
+	err = view.Read(&r, nil, &result)
+	return result, err
+}
+
+func (c *Call) prepareRead(r *Read, d raftfsm.Demand) (target, error) {
+	if r.Kind >= ReadKinds {
+		return target{}, fmt.Errorf("%w: read kind %d", reqerr.ErrUnsupported, r.Kind)
+	}
+	if d != (raftfsm.Demand{Level: d.Level}) {
+		r.demand = new(d)
+	}
+	return c.prepare(&request{access: Access{Key: r.Key}})
+}
+
+// View is a shard's store, opened for reads at one level. It is for one goroutine at a time.
+type View struct {
+	shard  shard.ID
+	reader Reader
+	stale  bool
+	age    time.Duration
+}
+
+// open waits until the store may be read at the level of d. Each read must still check its own demand.
+func (t target) open(ctx context.Context, d raftfsm.Demand) (View, error) {
+	reader, err := t.replica.Open(ctx, d)
+	if err != nil {
+		return View{}, readError(t.shard, err)
+	}
+	v := View{shard: t.shard, reader: reader, stale: d.Level == raftfsm.Stale}
+	if age, known := reader.Age(); known {
+		v.age = max(age, 1)
+	}
+	return v, nil
+}
+
+// readError never reports an unknown outcome. A read may log that a key has expired, but its caller asked for no change
+// and can always retry.
+func readError(id shard.ID, err error) error {
+	if errors.Is(err, raftfsm.ErrOutcomeUnknown) {
+		err = fmt.Errorf("%w: %v", raftfsm.ErrNotConfirmed, err)
+	}
+	return reqerr.AtShard(id, err)
+}
+
+// Read reads a key into result. The value is appended to dst; result.Value keeps dst's memory for reuse even if the key
+// is missing.
+func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
+	var meta store.Meta
+	var err error
+	*result = ReadResult{Value: dst}
+	if r.demand != nil {
+		err = v.reader.Meets(r.demand)
+	}
+	switch {
+	case err != nil:
+	case r.Kind == ReadMeta:
+		meta, result.Found, err = v.reader.Peek(r.Key)
+	default:
+		result.Value, meta, result.Found, err = v.reader.Get(r.Key, dst)
+	}
+	if err != nil {
+		return readError(v.shard, err)
+	}
+	if result.Found {
+		result.Version, result.TTL = meta.Version, v.reader.TTL(meta)
+		result.ValueBytes, result.Leased = meta.ValueBytes, meta.Lease != ""
+	}
+	if !result.Found || v.stale || r.Kind == ReadMeta {
+		result.State = v.state(meta.Version)
+	}
+	return nil
+}
+
+func (v *View) state(latest store.Version) State {
+	return State{Seen: v.reader.Seen(latest), Age: v.age}
+}
+
+// Prefetch is called before each read of a group, in order. Every so often it prefetches the keys of the next reads.
+func (v *View) Prefetch(reads []Read, i int) {
+	next := reads[i:]
+	if i%store.WarmMax != 0 || len(next) < 2 {
+		return
+	}
+	keys := make([][]byte, min(len(next), store.WarmMax))
+	for i := range keys {
+		keys[i] = next[i].Key
+	}
+	v.reader.Warm(keys)
+}
+
+// OnWait sets a function that Read calls before it waits for the log or for other nodes.
+func (v *View) OnWait(f func()) { v.reader.OnWait(f) }

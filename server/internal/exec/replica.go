@@ -1,0 +1,61 @@
+package exec
+
+import (
+	"context"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Replica is a shard's replica on this node. raftfsm.Group documents the methods.
+type Replica interface {
+	watch.Source
+	Write(ctx context.Context, op *store.Op, session raftfsm.Session) (store.Result, error)
+	Submit(writes []*raftfsm.Write) (accepted int, err error)
+	SessionTime() store.Time
+	Open(ctx context.Context, d raftfsm.Demand) (Reader, error)
+	Position(ctx context.Context) (store.Position, error)
+	NoteUse(keys [][]byte)
+}
+
+// Reader reads a replica's store. raftfsm.Read documents the methods.
+type Reader interface {
+	Warm(keys [][]byte)
+	Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error)
+	Peek(key []byte) (m store.Meta, ok bool, err error)
+	OnWait(func())
+	TTL(store.Meta) time.Duration
+	Meets(*raftfsm.Demand) error
+	Seen(latest store.Version) raftfsm.Seen
+	Age() (age time.Duration, known bool)
+	Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) (next []byte, more bool)
+	Freeze(from, to []byte) (*store.RangeView, error)
+}
+
+// HostReplica finds a shard's replica among those of a host, which is nil while its node is blank or starting.
+func HostReplica(host *raftfsm.Host, id shard.ID) (Replica, bool) {
+	if host == nil {
+		return nil, false
+	}
+	g, ok := host.Group(id)
+	return groupReplica{g}, ok
+}
+
+type groupReplica struct{ *raftfsm.Group }
+
+func (g groupReplica) Open(ctx context.Context, d raftfsm.Demand) (Reader, error) {
+	r, err := g.Group.Open(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	return groupReader{r}, nil
+}
+
+type groupReader struct{ *raftfsm.Read }
+
+func (r groupReader) Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
+	return r.Store.Scan(from, to, limit, 0, fn)
+}

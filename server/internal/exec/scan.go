@@ -1,0 +1,148 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// SnapshotLifetime is how long a Snapshot may be read. A shard has few, and a stuck client must not keep one forever.
+const SnapshotLifetime = time.Hour
+
+// ErrSnapshotExpired ends a scan that has outlived its Snapshot.
+var ErrSnapshotExpired = fmt.Errorf("the scan's snapshot has expired after %s", SnapshotLifetime)
+
+// Scan selects keys of one shard.
+type Scan struct {
+	Shard shard.ID
+	// Start and End select the keys in [Start, End). An empty End has no bound.
+	Start, End []byte
+	KeysOnly   bool
+	Demand     raftfsm.Demand
+}
+
+// Item is one key of a scan. Its slices are valid only during the call that it is passed to.
+type Item struct {
+	Key, Value []byte
+	Version    store.Version
+	TTL        time.Duration
+	Lease      string
+}
+
+// Page describes a page whose items were passed to a callback.
+type Page struct {
+	More bool
+	// Next is the Start of the next page if More is set. A Snapshot keeps its own place instead.
+	Next  []byte
+	State State
+}
+
+// Scan passes one page of keys to yield, in order. The page has at most limit items, and may have fewer even if there
+// are more; 0 leaves it to the node. An expired key is listed until the shard's logged time has passed its expiry.
+func (c *Call) Scan(ctx context.Context, q Scan, limit uint32, yield func(Item)) (Page, error) {
+	view, err := c.openScan(ctx, &q)
+	if err != nil {
+		return Page{}, err
+	}
+	limits := &c.cfg.Limits
+	next, more := view.reader.Scan(q.Start, q.End, limits.pageItems(limit), limits.visitor(&view, q.KeysOnly, yield))
+	return Page{More: more, Next: next, State: view.state(0)}, nil
+}
+
+func (c *Call) openScan(ctx context.Context, q *Scan) (View, error) {
+	if len(q.End) == 0 {
+		q.End = nil // the store's form of no bound
+	}
+	if q.Demand.Level == raftfsm.Lease { // a leader lease could run out in the middle of a page
+		q.Demand.Level = raftfsm.Linearizable
+	}
+	to, err := c.prepare(&request{shard: q.Shard, access: Access{Scope: ScopeRange, Key: q.Start, End: q.End}})
+	if err != nil {
+		return View{}, err
+	}
+	view, err := to.open(ctx, q.Demand)
+	if err != nil {
+		return View{}, err
+	}
+	if err := view.reader.Meets(&q.Demand); err != nil {
+		return View{}, readError(to.shard, err)
+	}
+	return view, nil
+}
+
+func (l *Limits) pageItems(asked uint32) int {
+	if asked != 0 && int64(asked) < int64(l.ScanItemsMax) {
+		return int(asked)
+	}
+	return l.ScanItemsMax
+}
+
+// visitor returns the store's callback for one page. The item that reaches ScanBytesMax is included, so that a scan
+// can pass a value of any size.
+func (l *Limits) visitor(view *View, keysOnly bool, yield func(Item)) func(key, value []byte, m store.Meta) bool {
+	size := 0
+	return func(key, value []byte, m store.Meta) bool {
+		if keysOnly {
+			value = nil
+		}
+		yield(Item{Key: key, Value: value, Version: m.Version, TTL: view.reader.TTL(m), Lease: m.Lease})
+		size += len(key) + len(value)
+		return size < l.ScanBytesMax
+	}
+}
+
+// Snapshot is a scan whose pages all show one point in time. That point was confirmed when the snapshot was opened, so
+// later changes of leadership do not matter.
+type Snapshot struct {
+	limits   *Limits
+	view     View
+	frozen   *store.RangeView
+	keysOnly bool
+	state    State
+	expiry   *time.Timer
+}
+
+// OpenSnapshot starts a scan at one point in time. The caller must close it.
+func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Limits.RequestTimeout)
+	defer cancel()
+	view, err := c.openScan(ctx, &q)
+	if err != nil {
+		return nil, err
+	}
+	frozen, err := view.reader.Freeze(q.Start, q.End)
+	if errors.Is(err, store.ErrTooManyViews) {
+		return nil, &reqerr.LimitError{Limit: LimitScanViews, Max: store.RangeViewsMax}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &Snapshot{limits: &c.cfg.Limits, view: view, frozen: frozen, keysOnly: q.KeysOnly,
+		state: view.state(frozen.Version()),
+		// The timer frees the snapshot even while the front end is blocked on a client that reads nothing.
+		expiry: time.AfterFunc(SnapshotLifetime, frozen.Close)}, nil
+}
+
+// Next passes the next page to yield, as Call.Scan does. Errors: ErrSnapshotExpired, store.ErrViewBroken.
+func (s *Snapshot) Next(limit uint32, yield func(Item)) (Page, error) {
+	more, err := s.frozen.Scan(s.limits.pageItems(limit), s.limits.visitor(&s.view, s.keysOnly, yield))
+	if errors.Is(err, store.ErrViewClosed) {
+		err = ErrSnapshotExpired
+	}
+	return Page{More: more, State: s.state}, err
+}
+
+// Broken is closed when the store has had to drop the snapshot.
+func (s *Snapshot) Broken() <-chan struct{} { return s.frozen.Broken() }
+
+// Close frees the snapshot.
+func (s *Snapshot) Close() {
+	s.expiry.Stop()
+	s.frozen.Close()
+}

@@ -1,0 +1,96 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// UsedKeysMax bounds the keys that one call of Position may report. The Go client reports at most 1,024.
+const UsedKeysMax = 4096
+
+// Position returns a position in a shard's changes that is after every write acknowledged before the call. used are
+// keys that the caller has read from its own cache; they count as read for LRU eviction, and lru says if that is on.
+func (c *Call) Position(ctx context.Context, id shard.ID, used [][]byte) (at store.Position, lru bool, err error) {
+	if err := reqerr.CheckLimit(LimitUsedKeys, len(used), UsedKeysMax); err != nil {
+		return at, false, err
+	}
+	for _, key := range used {
+		if err := c.authorize(&request{access: Access{Key: key}}); err != nil {
+			return at, false, err
+		}
+	}
+	to, err := c.prepare(&request{shard: id, access: Access{Scope: ScopeShard}})
+	if err != nil {
+		return at, false, err
+	}
+	if at, err = to.replica.Position(ctx); err != nil {
+		return at, false, readError(id, err)
+	}
+	to.replica.NoteUse(used)
+	return at, c.cfg.Node.Eviction() == raftfsm.EvictLRU, nil
+}
+
+// WatchStream is a watch.Stream whose watches pass the request path.
+type WatchStream struct {
+	*watch.Stream
+	call  Call
+	shard shard.ID
+}
+
+// OpenWatch returns a stream for watches of a shard, which any replica can serve. The caller must close it.
+func (c *Call) OpenWatch(id shard.ID) (*WatchStream, error) {
+	to, err := c.prepare(&request{shard: id, access: Access{Scope: ScopeShard}})
+	if err != nil {
+		return nil, err
+	}
+	stream, err := c.cfg.Watches.Open(id, to.replica)
+	if err != nil {
+		return nil, err
+	}
+	return &WatchStream{Stream: stream, call: *c, shard: id}, nil
+}
+
+// Create starts a watch, or sends the client the reason why not. An error means that the whole stream must end, so
+// that the client continues on another replica.
+func (s *WatchStream) Create(ctx context.Context, spec watch.Spec) error {
+	access := Access{Scope: ScopeRange, Key: spec.Start, End: spec.End}
+	to, err := s.call.prepare(&request{shard: s.shard, access: access, watch: &spec})
+	if err == nil && spec.After.Version > s.Applied().Version {
+		err = catchUp(ctx, to.replica, spec.After.Version)
+	}
+	switch {
+	case errors.Is(err, raftfsm.ErrNotConfirmed):
+		return reqerr.AtShard(s.shard, err)
+	case err != nil:
+		s.Reject(spec.Number, err)
+		return nil
+	}
+	return s.Stream.Create(spec)
+}
+
+// catchUp waits until a replica has reached a version. If the shard itself has not, the version comes from another
+// history, and a watch from there would silently skip every change up to it. But a replica may just lag, so it may call
+// the version invalid only after confirming with its leader that it is current. Otherwise the error is ErrNotConfirmed.
+func catchUp(ctx context.Context, replica Replica, version store.Version) error {
+	current := raftfsm.Demand{Level: raftfsm.Stale, MaxAge: time.Nanosecond} // every write acknowledged before now
+	reader, err := replica.Open(ctx, current)
+	if err == nil {
+		if reader.Meets(&raftfsm.Demand{Seen: raftfsm.Seen{Version: version}}) == nil {
+			return nil
+		}
+		err = reader.Meets(&current)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: this replica has not reached version %d: %v", raftfsm.ErrNotConfirmed, version, err)
+	}
+	return reqerr.Field("behind", fmt.Sprintf("version %d is ahead of the shard, which is at version %d: "+
+		"the position comes from another cluster, or from writes that were lost", version, reader.Seen(0).Version))
+}

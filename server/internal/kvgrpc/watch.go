@@ -1,0 +1,169 @@
+package kvgrpc
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc"
+
+	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/server/internal/watch"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Position implements pb.KVServer.
+func (s *Service) Position(ctx context.Context, r *pb.PositionRequest) (*pb.PositionResponse, error) {
+	call, err := s.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at, lru, err := call.Position(ctx, shard.ID(r.GetShard()), r.GetUsedKeys())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.PositionResponse{Position: encodePosition(at), CountsUse: lru}, nil
+}
+
+type watchStream = grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
+
+// Watch implements pb.KVServer. The handler's goroutine sends. A second one receives, and may outlive the handler,
+// whose return is what ends a pending Recv.
+func (s *Service) Watch(stream watchStream) error {
+	ctx := stream.Context()
+	first, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	call, err := s.begin(ctx)
+	if err != nil {
+		return err
+	}
+	watches, err := call.OpenWatch(shard.ID(first.GetShard()))
+	if err != nil {
+		return err
+	}
+	defer watches.Close()
+	if err := handleWatchRequest(ctx, watches, first); err != nil {
+		return err
+	}
+	s.cfg.Spawn(func() { watches.Stop(receiveWatchRequests(stream, watches)) })
+	return watches.Run(ctx, &watchSink{stream, s.cfg.Explainer, new(pb.WatchResponse)}, s.draining)
+}
+
+// receiveWatchRequests returns nil when the client closes its side.
+func receiveWatchRequests(stream watchStream, watches *exec.WatchStream) error {
+	for {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = handleWatchRequest(stream.Context(), watches, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// handleWatchRequest returns an error if the stream must end.
+func handleWatchRequest(ctx context.Context, watches *exec.WatchStream, r *pb.WatchRequest) error {
+	if err := reqerr.CheckLimit("watch_creates_max", len(r.GetCreate()), watch.BacklogMax); err != nil {
+		return err
+	}
+	for _, c := range r.GetCreate() {
+		spec := watch.Spec{Number: c.GetWatch(), Start: c.GetStart(), End: c.GetEnd(), Credit: c.GetCredit(),
+			After: decodePosition(c.GetBehind()), Previous: c.GetPrevious(), KeysOnly: c.GetWithoutValues()}
+		if err := watches.Create(ctx, spec); err != nil {
+			return err
+		}
+	}
+	for _, number := range r.GetCancel() {
+		watches.Cancel(number)
+	}
+	for _, c := range r.GetCredit() {
+		if err := watches.Grant(c.GetWatch(), c.GetBytes()); err != nil {
+			return err
+		}
+	}
+	if at := r.GetAwait(); at != nil {
+		watches.Await(decodePosition(at))
+	}
+	return nil
+}
+
+// watchSink implements watch.Sink.
+type watchSink struct {
+	stream    watchStream
+	explainer Explainer
+	message   *pb.WatchResponse
+}
+
+func (s *watchSink) Change(number uint64, c *store.Change) {
+	m := s.message
+	if n := len(m.Changes); n == 0 || m.Changes[n-1].Watch != number {
+		m.Changes = append(m.Changes, &pb.WatchChanges{Watch: number})
+	}
+	last := m.Changes[len(m.Changes)-1]
+	last.Changes = append(last.Changes, encodeChange(c))
+}
+
+func (s *watchSink) End(end watch.End) {
+	encoded := &pb.WatchEnd{Watch: end.Watch}
+	_, encoded.Error = s.explainer.Explain(end.Err)
+	if end.Restart != nil {
+		encoded.Restart = encodePosition(*end.Restart)
+	}
+	s.message.Ends = append(s.message.Ends, encoded)
+}
+
+func (s *watchSink) Flush() error {
+	message := s.message
+	s.message = new(pb.WatchResponse)
+	return s.stream.Send(message)
+}
+
+func (s *watchSink) Progress(p watch.Progress) error {
+	return s.stream.Send(&pb.WatchResponse{Progress: &pb.WatchProgress{
+		Position: encodePosition(p.Position), Except: p.Except, Creates: p.Creates, LeaderNode: string(p.Leader)}})
+}
+
+func decodePosition(p *pb.Position) store.Position {
+	return store.Position{Version: store.Version(p.GetVersion()), Index: p.GetIndex()}
+}
+
+func encodePosition(p store.Position) *pb.Position {
+	return &pb.Position{Version: uint64(p.Version), Index: p.Index}
+}
+
+var changeKinds = [...]pb.ChangeKind{
+	store.ChangeSet:    pb.ChangeKind_CHANGE_KIND_SET,
+	store.ChangeDelete: pb.ChangeKind_CHANGE_KIND_DELETE,
+	store.ChangeExpire: pb.ChangeKind_CHANGE_KIND_EXPIRE,
+}
+
+// encodeChange copies a change, with one allocation for the messages and one for all bytes.
+func encodeChange(c *store.Change) *pb.Change {
+	var m struct {
+		change   pb.Change
+		position pb.Position
+	}
+	b := make([]byte, 0, len(c.Key)+len(c.Value)+len(c.Previous))
+	clone := func(part []byte) []byte {
+		from := len(b)
+		b = append(b, part...)
+		return b[from:len(b):len(b)]
+	}
+	m.position.Version, m.position.Index = uint64(c.Position.Version), c.Position.Index
+	m.change.Kind, m.change.Position, m.change.TimeMs = changeKinds[c.Kind], &m.position, int64(c.Time)
+	m.change.Key, m.change.Value, m.change.Previous = clone(c.Key), clone(c.Value), clone(c.Previous)
+	m.change.Existed, m.change.PreviousVersion = c.Existed, uint64(c.PreviousVersion)
+	if c.ExpiresAt != 0 {
+		m.change.TtlMs = int64(max(c.ExpiresAt-c.Time, 1))
+	}
+	return &m.change
+}

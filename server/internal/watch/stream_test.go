@@ -1,0 +1,133 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// The tests here look inside the package. Those of package server watch over gRPC.
+
+// testSource is a shard with the key k.
+type testSource struct {
+	store   *store.Store
+	history *store.History
+}
+
+func (s testSource) Changes() (raftfsm.Changes, error) {
+	return raftfsm.Changes{History: s.history}, nil
+}
+func (s testSource) Leader() shard.NodeID { return "n1" }
+
+func (s testSource) write() {
+	s.store.Apply(0, &store.Op{Kind: store.OpSet, Key: []byte("k")})
+	s.history.Publish()
+}
+
+func open(t *testing.T) (*Stream, testSource) {
+	t.Helper()
+	source := testSource{store.New(store.DefaultLimits()), store.NewHistory(1 << 20)}
+	source.store.Own(0)
+	source.store.KeepHistory(source.history)
+	s, err := NewHubs(Limits{WatchesMax: 1 << 16, BytesMax: 64 << 20}, func(f func()) { go f() }).Open(1, source)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, source
+}
+
+// versionSink records the versions of the changes that it gets.
+type versionSink struct{ versions []store.Version }
+
+func (s *versionSink) Change(_ uint64, c *store.Change) {
+	s.versions = append(s.versions, c.Position.Version)
+}
+func (s *versionSink) End(End)                 {}
+func (s *versionSink) Flush() error            { return nil }
+func (s *versionSink) Progress(Progress) error { return nil }
+
+func TestWatchWithoutCreditHoldsABoundedQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, source := open(t)
+		if err := s.Create(Spec{Number: 1}); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 * queueMax {
+			source.write()
+		}
+		time.Sleep(Heartbeat)
+		synctest.Wait()
+		if w := s.watches[1]; w.state != stalled || len(w.queue) != queueMax {
+			t.Errorf("state %d, %d queued", w.state, len(w.queue))
+		}
+		if err := s.Grant(1, math.MaxInt64); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var sink versionSink
+		if err := s.Run(ctx, &sink, nil); !errors.Is(err, context.DeadlineExceeded) || len(sink.versions) != 3*queueMax {
+			t.Errorf("%d changes, %v", len(sink.versions), err)
+		}
+		for i, v := range sink.versions {
+			if v != store.Version(i+1) {
+				t.Errorf("change %d has version %d", i, v)
+			}
+		}
+		s.Close()
+		if stats := s.hubs.Stats(); stats.Watches != 0 || stats.Bytes != 0 || len(s.hubs.hubs) != 0 {
+			t.Errorf("after Close: %+v, %d hubs", stats, len(s.hubs.hubs))
+		}
+	})
+}
+
+// With a backlog of ends, a client can still grant credit, but a new watch waits for the sender or for Close.
+func TestBacklogOfEndsDelaysCreates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, closes := range []bool{false, true} {
+			s, _ := open(t)
+			s.ends = make([]End, BacklogMax+1)
+			if err := s.Grant(1, 1); err != nil {
+				t.Errorf("credit: %v", err)
+			}
+			created := make(chan error, 1)
+			go func() { created <- s.Create(Spec{Number: 1}) }()
+			synctest.Wait()
+			if len(created) > 0 {
+				t.Error("the new watch did not wait")
+			}
+			if closes {
+				s.Close()
+			} else {
+				s.next()
+				defer s.Close()
+			}
+			if err := <-created; err != nil {
+				t.Errorf("the new watch: %v", err)
+			}
+		}
+	})
+}
+
+// The client reads nothing, so none of the watches ever has its turn.
+func TestCancelledWatchesLeaveNothing(t *testing.T) {
+	s, _ := open(t)
+	defer s.Close()
+	const watches = 10 * BacklogMax
+	for n := range uint64(watches) {
+		if err := errors.Join(s.Create(Spec{Number: n}), s.Grant(n, 1)); err != nil {
+			t.Fatal(err)
+		}
+		s.Cancel(n)
+	}
+	if n := len(s.ready); n > BacklogMax {
+		t.Errorf("%d of %d cancelled watches still wait for their turn", n, watches)
+	}
+}

@@ -1,0 +1,211 @@
+// Package watch delivers the changes of a shard to the watches of their keys, in order and without gaps.
+//
+// It knows no protocol and checks no request: exec admits watches, and a front end supplies the [Sink].
+//
+//	history ──► hub (one goroutine per shard) ── offsets ──► queue of each watch ──► Stream.Run ──► Sink
+//	                                                              ▲
+//	                                 Stream.Create, Grant, Cancel ┘
+//
+// Writes never wait for watches. A watch holds only offsets into the replica's history, and ends with
+// store.ErrCompacted once the history has dropped a change that it needs.
+//
+// Start with stream.go for a client's side, and hub.go for a shard's.
+package watch
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Spec describes one watch.
+type Spec struct {
+	// Number identifies the watch on its stream. The client chooses it.
+	Number uint64
+	// Start and End select the keys in [Start, End). An empty End has no bound.
+	Start, End []byte
+	// After is the position after which changes are delivered.
+	After store.Position
+	// Previous adds the previous value to each change. KeysOnly leaves out the new value.
+	Previous, KeysOnly bool
+	// Credit is how many bytes may be delivered before the client grants more.
+	Credit int64
+}
+
+// Sink encodes and sends what a stream delivers. Only the goroutine of Stream.Run calls it.
+type Sink interface {
+	// Change adds a change to the current message. c is valid only during the call.
+	Change(watch uint64, c *store.Change)
+	// End adds the end of a watch to the current message.
+	End(End)
+	// Flush sends the current message.
+	Flush() error
+	// Progress sends a message of its own.
+	Progress(Progress) error
+}
+
+// End says why one watch has ended. The other watches of its stream continue.
+type End struct {
+	Watch uint64
+	Err   error
+	// Restart is set with store.ErrCompacted: a position from which this replica can serve a new watch.
+	Restart *store.Position
+}
+
+// Progress promises that every change up to Position was sent to the first Creates watches of the stream, other than
+// those in Except.
+type Progress struct {
+	Position store.Position
+	Except   []uint64
+	Creates  uint64
+	// Leader is the node that the replica believes to lead the shard. It sees changes first.
+	Leader shard.NodeID
+}
+
+// Source is a shard's replica on this node.
+type Source interface {
+	Changes() (raftfsm.Changes, error)
+	// Leader is the node that the replica believes to lead; empty if it knows none.
+	Leader() shard.NodeID
+}
+
+// Limits bound the watches of a node.
+type Limits struct{ WatchesMax, BytesMax int }
+
+// Names of the limits, as errors and the configuration give them.
+const (
+	LimitWatches = "watches_max"
+	LimitBytes   = "watch_bytes_max"
+)
+
+// Hubs holds a node's hubs: one for each shard that has an open stream. It is safe for concurrent use.
+type Hubs struct {
+	limits Limits
+	spawn  func(func())
+
+	serial                      atomic.Uint64
+	watches, bytes              atomic.Int64
+	changes, compacted, refused atomic.Uint64
+
+	mu   sync.Mutex
+	hubs map[shard.ID]*hub
+}
+
+// NewHubs returns an empty set. spawn starts a goroutine that the node joins when it stops.
+func NewHubs(limits Limits, spawn func(func())) *Hubs {
+	return &Hubs{limits: limits, spawn: spawn, hubs: make(map[shard.ID]*hub)}
+}
+
+// Stats are the figures of a node's watches.
+type Stats struct {
+	Watches, Bytes              int64  // current
+	Changes, Compacted, Refused uint64 // since the start
+}
+
+// Stats returns the current figures.
+func (hs *Hubs) Stats() Stats {
+	return Stats{Watches: hs.watches.Load(), Bytes: hs.bytes.Load(),
+		Changes: hs.changes.Load(), Compacted: hs.compacted.Load(), Refused: hs.refused.Load()}
+}
+
+// acquire returns the hub of a shard, and starts it if necessary. The caller must release it.
+func (hs *Hubs) acquire(id shard.ID, source Source) (*hub, error) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if h := hs.hubs[id]; h != nil {
+		if !h.ended() {
+			h.refs++
+			return h, nil
+		}
+		<-h.done // only one goroutine at a time may wait for a history's notifications
+	}
+	changes, err := source.Changes()
+	if err != nil {
+		return nil, reqerr.AtShard(id, err)
+	}
+	h := newHub(id, changes, source.Leader)
+	h.refs = 1
+	hs.hubs[id] = h
+	hs.spawn(h.run)
+	return h, nil
+}
+
+func (hs *Hubs) release(h *hub) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if h.refs--; h.refs > 0 {
+		return
+	}
+	close(h.quit)
+	<-h.done
+	if hs.hubs[h.shard] == h {
+		delete(hs.hubs, h.shard)
+	}
+}
+
+// reserve counts a watch against the node's limits.
+func (hs *Hubs) reserve(w *watch) error {
+	watches, bytes := hs.watches.Add(1), hs.bytes.Add(w.bytes())
+	err := reqerr.CheckLimit(LimitWatches, int(watches), hs.limits.WatchesMax)
+	if err == nil {
+		err = reqerr.CheckLimit(LimitBytes, int(bytes), hs.limits.BytesMax)
+	}
+	if err != nil {
+		hs.unreserve(w)
+		hs.refused.Add(1)
+	}
+	return err
+}
+
+func (hs *Hubs) unreserve(w *watch) {
+	hs.watches.Add(-1)
+	hs.bytes.Add(-w.bytes())
+}
+
+// watch is one watch of a stream.
+type watch struct {
+	number   uint64
+	serial   uint64 // unique on the node
+	stream   *Stream
+	start    []byte
+	end      []byte // empty: no bound
+	single   bool   // start is the only key in the range
+	previous bool
+	keysOnly bool
+	after    store.Position
+
+	// Guarded by hub.mu.
+	node  indexNode
+	state state
+	// queue holds the history offsets of the changes to send.
+	queue []uint64
+	// from is the offset of the first change not yet matched against a watch that is not current.
+	from uint64
+
+	// Guarded by stream.mu.
+	credit    int64
+	scheduled bool // it is in stream.ready
+}
+
+// watchOverhead is about the memory of an idle watch, without its keys.
+const watchOverhead = 512
+
+func (w *watch) bytes() int64 { return int64(len(w.start) + len(w.end) + watchOverhead) }
+
+// state is where a watch stands in its hub.
+//
+//	create ──► joining ──► catchingUp ──► current ──queue full──► stalled ──queue sent──► joining …
+//	    └─────── nothing to catch up on ─────►┘
+type state uint8
+
+const (
+	joining    state = iota // waits for the next catch-up pass
+	catchingUp              // is in the current pass
+	current                 // gets changes as they happen
+	stalled                 // waits until its queue is sent
+	gone
+)
