@@ -22,7 +22,7 @@ type WriteOption interface {
 	DeleteOption
 }
 
-// WithTTL sets the key's time to live: at least 1 ms, rounded up to whole milliseconds.
+// WithTTL sets the key's time to live, rounded up to whole milliseconds.
 func WithTTL(ttl time.Duration) SetOption {
 	return setOption(func(req *ostrakapb.SetRequest) error {
 		millis, err := toMillis(ttl)

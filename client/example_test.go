@@ -136,7 +136,7 @@ func ExampleClient_MultiSet() {
 	// Output:
 	// a: <nil>
 	// b: <nil>
-	// c: invalid argument ttl: must be from 1ms to 292 years, got -1m0s
+	// c: invalid argument ttl: must be positive and at most 292 years, got -1m0s
 }
 
 func ExamplePrefix() {

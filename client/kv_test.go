@@ -57,7 +57,7 @@ func TestOptionsThatContradict(t *testing.T) {
 }
 
 func TestTTLsAreRoundedUp(t *testing.T) {
-	for ttl, want := range map[time.Duration]int64{time.Millisecond: 1, time.Millisecond + 1: 2, time.Second: 1000,
+	for ttl, want := range map[time.Duration]int64{1: 1, time.Millisecond: 1, time.Millisecond + 1: 2, time.Second: 1000,
 		ttlMax: 9223372036854} {
 		if got, err := toMillis(ttl); got != want || err != nil {
 			t.Errorf("%d ns: %d ms, %v, want %d", ttl, got, err, want)

@@ -57,7 +57,7 @@ func (c *Client) MultiGet(ctx context.Context, keys [][]byte, opts ...ReadOption
 // SetItem is one key for [Client.MultiSet] to write.
 type SetItem struct {
 	Key, Value []byte
-	// TTL is the key's time to live, at least 1 ms; 0 means no expiry.
+	// TTL is the key's time to live, rounded up to whole milliseconds; 0 means no expiry.
 	TTL time.Duration
 	// Lease attaches the key to a lease, as [WithLease] does; nil means none. It cannot be combined with a TTL.
 	Lease []byte

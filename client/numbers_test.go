@@ -16,7 +16,7 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 			t.Errorf("%s %v: %v", what, value, err)
 		}
 	}
-	for _, ttl := range []time.Duration{math.MinInt64, -time.Second, 60, time.Millisecond - 1, math.MaxInt64} {
+	for _, ttl := range []time.Duration{math.MinInt64, -time.Second, math.MaxInt64} {
 		_, err := c.Set(ctx, k, k, WithTTL(ttl))
 		check("Set", ttl, err)
 		_, err = c.Expire(ctx, k, ttl)
@@ -25,7 +25,7 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 		check("Atomic", ttl, err)
 		check("MultiSet", ttl, c.MultiSet(ctx, []SetItem{{Key: k, TTL: ttl}})[0])
 	}
-	for i, opt := range []ScanOption{Limit(-1), PageSize(0), PageSize(1<<32 + 1)} {
+	for i, opt := range []ScanOption{PageSize(0), PageSize(1<<32 + 1)} {
 		var err error
 		for _, err = range c.Scan(ctx, All(), opt) {
 			break

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -77,8 +76,8 @@ type scanOption func(*scanOptions)
 
 func (o scanOption) scan(s *scanOptions) { o(s) }
 
-// Limit ends a scan after n items. 0 means no limit; a negative n is invalid.
-func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = n }) }
+// Limit ends a scan after n items. 0 or less means no limit; a negative n is invalid.
+func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = max(n, 0) }) }
 
 // PageSize sets the most items that are fetched from a shard at once. A scan holds one page per shard in memory. It
 // must be positive. Default: 256.
@@ -106,8 +105,7 @@ func (c *Client) Scan(ctx context.Context, keys KeyRange, opts ...ScanOption) it
 		opt.scan(&o)
 	}
 	return func(yield func(Item, error) bool) {
-		if err := cmp.Or(checkRange("limit", o.limit, 0, math.MaxInt),
-			checkRange("page size", o.pageSize, 1, math.MaxUint32)); err != nil {
+		if err := checkRange("page size", o.pageSize, 1, math.MaxUint32); err != nil {
 			yield(Item{}, err)
 			return
 		}

@@ -223,7 +223,7 @@ func Expire(key []byte, ttl time.Duration) Op {
 		message: &ostrakapb.Op{Op: &ostrakapb.Op_Expire{Expire: req}}}
 }
 
-// Expire sets a key's time to live, at least 1 ms, and returns its new version.
+// Expire sets a key's time to live, and returns its new version.
 //
 // Errors: [ErrNotFound], [ErrUnavailable], [ErrOutcomeUnknown], [ErrLimit], [ErrInvalid].
 func (c *Client) Expire(ctx context.Context, key []byte, ttl time.Duration) (uint64, error) {
@@ -286,8 +286,8 @@ const ttlMax = math.MaxInt64 / time.Millisecond * time.Millisecond
 
 // toMillis rounds up, so that a key lives at least as long as was asked.
 func toMillis(ttl time.Duration) (int64, error) {
-	if ttl < time.Millisecond || ttl > ttlMax {
-		return 0, &InvalidError{Field: "ttl", Message: fmt.Sprintf("must be from 1ms to 292 years, got %s", ttl)}
+	if ttl <= 0 || ttl > ttlMax {
+		return 0, &InvalidError{Field: "ttl", Message: fmt.Sprintf("must be positive and at most 292 years, got %s", ttl)}
 	}
 	ms := ttl.Milliseconds()
 	if fromMillis(ms) < ttl {

@@ -42,7 +42,7 @@ func TestImport(t *testing.T) {
 		{"a warning", "a.csv", "key, value\na, 1\n", "", 0, "a= 1", "warning: line 1: the header has spaces"},
 		{"its flag", "a.csv", "key, value\na, 1\n", "--trim-space", 0, "a=1", "imported 1"},
 		{"TTL without a unit", "a.csv", "", "--ttl-column ttl", exitUsage, "", "needs --ttl-unit"},
-		{"TTL too short", "a.csv", "", "--ttl 1us", exitUsage, "", "at least 1ms"},
+		{"negative TTL", "a.csv", "", "--ttl -1s", exitUsage, "", "positive"},
 		{"size with a unit", "a.csv", "key,value\na," + strings.Repeat("x", 1024), "--line-bytes-max 1KiB", exitError, "", "is 1024"},
 		{"concurrency", "a.csv", "", "--concurrency 9223372036854775807", exitUsage, "", "must be from 1 to"},
 		{"no such column", "a.csv", "k,v\n", "", exitUsage, "", `no column "key"`},

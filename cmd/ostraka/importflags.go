@@ -110,8 +110,8 @@ func (f *importFlags) check() error {
 		return usagef("--skip-lines must not be negative")
 	case f.retryFor <= 0:
 		return usagef("--retry-for must be positive")
-	case f.ttl != 0 && f.ttl < time.Millisecond:
-		return usagef("--ttl must be at least 1ms, or 0 for none")
+	case f.ttl < 0:
+		return usagef("--ttl must be positive, or 0 for none")
 	}
 	return nil
 }
