@@ -76,7 +76,7 @@ type scanOption func(*scanOptions)
 
 func (o scanOption) scan(s *scanOptions) { o(s) }
 
-// Limit ends a scan after n items. 0 or less means no limit; a negative n is invalid.
+// Limit ends a scan after n items. 0 or less means no limit.
 func Limit(n int) ScanOption { return scanOption(func(o *scanOptions) { o.limit = max(n, 0) }) }
 
 // PageSize sets the most items that are fetched from a shard at once. A scan holds one page per shard in memory. It
