@@ -58,9 +58,15 @@ func TestNodeSurvivesMoreConnectionsThanDescriptors(t *testing.T) {
 	restart(t, peer)
 	await(t, c, cluster.Healthy)
 	late := connect(t, c) // it gets the map from the restarted node
-	short, cancel := context.WithTimeout(ctx, time.Second)
+	// A deadline that happens to fall within an attempt leaves the outcome unknown, so ask until one does not.
+	retrying, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	if _, err := late.Set(short, []byte("k"), nil); err != nil && !errors.Is(err, client.ErrUnavailable) {
+	if err := insist(retrying, func() error {
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := late.Set(short, []byte("k"), nil)
+		return err
+	}); err != nil && !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("a write that a full leader refuses must be known as not done: %v", err)
 	}
 	if body, err := full.Get(ctx, "/livez"); err != nil {

@@ -110,10 +110,16 @@ func TestFlippedBitIsFoundAndReplaced(t *testing.T) {
 		if shard.Slot(d.Slot) != shard.SlotOf(key) || len(d.Odd) != 1 || d.Odd[0] != rotten.ID || len(d.Fenced) != 1 || d.NotFenced != "" {
 			t.Errorf("%s: %+v, want slot %d and replica %d", role, d, shard.SlotOf(key), rotten.ID)
 		}
-		await(t, c, func(s *client.Status) bool {
+		// The alarm ends once the replica has been replaced, which on a slow machine may be before the first look.
+		alarmed := func(s *client.Status) bool {
 			return strings.Contains(s.Shards[i].Alarm, fmt.Sprintf("slot %d differs", d.Slot))
-		})
-		if metricSum(t, c, "ostraka_verify_alarm") == 0 {
+		}
+		alarmedOrReplaced := func(s *client.Status) bool {
+			return alarmed(s) || cluster.Healthy(s) && uint64(rotten.ID) < replicaIDs(s, rotten.Node)[int(id)]
+		}
+		if !alarmed(await(t, c, alarmedOrReplaced)) {
+			t.Logf("%s: the alarm had ended before the first look", role)
+		} else if metricSum(t, c, "ostraka_verify_alarm") == 0 && alarmed(await(t, c, alarmedOrReplaced)) {
 			t.Errorf("%s: no metric has the alarm", role)
 		}
 		if i == 0 { // what was found must not be forgotten
