@@ -94,7 +94,8 @@ func newReplicaCollector(statuses func() []raftfsm.Status) prometheus.Collector 
 		func(s status) float64 { return oneIf(s.Role != "shutdown") })
 	c.gauge("voter", "1 if this replica is a voter.", func(s status) float64 { return oneIf(s.Voter) })
 	c.gauge("term", "Current Raft term.", func(s status) float64 { return float64(s.Term) })
-	c.gauge("commit_index", "Highest log index known to be committed.", func(s status) float64 { return float64(s.Commit) })
+	c.gauge("commit_index", "Highest log index known to be committed.",
+		func(s status) float64 { return float64(s.Commit) })
 	c.gauge("applied_index", "Highest log index applied.", func(s status) float64 { return float64(s.Applied) })
 	c.gauge("last_index", "Highest log index.", func(s status) float64 { return float64(s.Last) })
 	c.gauge("snapshot_index", "Log index of the newest snapshot; 0 if there is none.",
@@ -147,7 +148,8 @@ func newMemoryCollector(node nodeView) prometheus.Collector {
 		func(u use) float64 { return oneIf(u.Over) })
 	c.counter("memory_refused", "Writes refused by leaders on this node because a voter's node is over max-memory.",
 		func(u use) float64 { return float64(u.Refused) })
-	c.counter("evicted_keys", "Keys evicted by leaders on this node.", func(u use) float64 { return float64(u.Evicted) })
+	c.counter("evicted_keys", "Keys evicted by leaders on this node.",
+		func(u use) float64 { return float64(u.Evicted) })
 	return c
 }
 
@@ -162,7 +164,8 @@ func newExpiryCollector(node nodeView) prometheus.Collector {
 
 func newLogCollector(stats func(func(wal.Stats, ...string))) prometheus.Collector {
 	c := newCollector("wal_", stats)
-	c.counter("written_bytes", "Bytes written to the write-ahead log.", func(s wal.Stats) float64 { return float64(s.Bytes) })
+	c.counter("written_bytes", "Bytes written to the write-ahead log.",
+		func(s wal.Stats) float64 { return float64(s.Bytes) })
 	c.counter("frames", "Records written to the write-ahead log. Divide by the syncs for the records per sync.",
 		func(s wal.Stats) float64 { return float64(s.Frames) })
 	c.gauge("size_bytes", "Size of the write-ahead log's segments, without preallocated space.",
@@ -172,7 +175,8 @@ func newLogCollector(stats func(func(wal.Stats, ...string))) prometheus.Collecto
 	c.gauge("stalled", "1 if the disk has not responded for two seconds. This node's replicas neither lead nor follow.",
 		func(s wal.Stats) float64 { return oneIf(s.Stalled) })
 
-	syncs := prometheus.NewDesc("ostraka_wal_sync_duration_seconds", "Duration of syncs of the write-ahead log.", nil, nil)
+	syncs := prometheus.NewDesc("ostraka_wal_sync_duration_seconds",
+		"Duration of syncs of the write-ahead log.", nil, nil)
 	bounds := prometheus.ExponentialBuckets(wal.SyncTimeMin.Seconds(), 2, len(wal.Stats{}.SyncTimes)-1)
 	c.metrics = append(c.metrics, sourcedMetric[wal.Stats]{syncs, func(s wal.Stats, _ []string) prometheus.Metric {
 		buckets, count := make(map[float64]uint64, len(bounds)), uint64(0)
@@ -227,7 +231,8 @@ func newPeerCollector(stats func() map[shard.NodeID]transport.PeerStats) prometh
 	c.counter("dials", "Attempts to connect to the peer.", func(s peer) float64 { return float64(s.Dials) })
 	c.counter("dropped", "Responses to the peer that were dropped because a queue was full.",
 		func(s peer) float64 { return float64(s.Dropped) })
-	c.gauge("connected", "1 if this node's stream to the peer is up.", func(s peer) float64 { return oneIf(s.Connected) })
+	c.gauge("connected", "1 if this node's stream to the peer is up.",
+		func(s peer) float64 { return oneIf(s.Connected) })
 	return c
 }
 

@@ -72,9 +72,8 @@ func (g *gate) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 	return resp, nil
 }
 
-// survive, deferred around a handler, turns its panic into err: one caller's request must not end the service for all. Not
-// so for what nodes say to each other: a broken invariant there is the cluster's, and ends the process, as
-// one on raft's own goroutines does.
+// survive, deferred around a handler, turns its panic into err, so that one request cannot stop the node. A panic in a
+// call between nodes is a broken invariant of the cluster, and ends the process as one in Raft does.
 func (g *gate) survive(fullMethod string, err *error) {
 	if fromNode(fullMethod) {
 		return
@@ -90,7 +89,8 @@ func reportPanic(logger *slog.Logger, m *metrics, fullMethod, what string, stack
 	m.panics.Inc()
 }
 
-func (g *gate) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+func (g *gate) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
+	handler grpc.StreamHandler) error {
 	defer g.metrics.began(info.FullMethod)()
 	started := time.Now()
 	err := func() (err error) {

@@ -34,7 +34,8 @@ func newMetrics(node nodeView, statuses func() []raftfsm.Status) *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		requests: latency.NewHistogram("ostraka_request_duration_seconds",
-			"Time from a request's arrival to its response. Batched and pipelined operations count under their own method."),
+			"Time from a request's arrival to its response. "+
+				"Batched and pipelined operations count under their own method."),
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "ostraka_request_errors_total",
 			Help: "Failed requests by reason. Batched and pipelined operations count under Batch and Pipeline."},
 			[]string{"service", "method", "reason"}),

@@ -54,7 +54,8 @@ type budgetAddr struct {
 // chargeResponse waits until the connection has budget for a response, and wraps the response so that the budget is
 // returned once it is sent or dropped. cancelled is the stream's own Done channel. rerun produces the response again;
 // it is nil for a request that may have written.
-func chargeResponse(ctx context.Context, cancelled <-chan struct{}, response any, rerun func() (any, error)) (any, error) {
+func chargeResponse(ctx context.Context, cancelled <-chan struct{}, response any,
+	rerun func() (any, error)) (any, error) {
 	from, known := peer.FromContext(ctx)
 	if !known {
 		return response, nil

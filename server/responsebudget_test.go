@@ -2,8 +2,10 @@ package server
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -49,6 +51,50 @@ func TestAnswersThatNobodyTakes(t *testing.T) {
 		}
 	}
 	soon(t, "nothing is held after all was taken", func() bool { return heapBytes()-before <= 4*valueBytes })
+}
+
+// Streams that are cancelled while they are blocked on a client that reads nothing give back all that they hold.
+func TestCancelledStreamsLeaveNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := serve(t, newFakeNode(t))
+		keys := fillShard(t, f, 5, 100<<10)
+		ctx, cancel := context.WithCancel(t.Context())
+		scan, scanErr := f.kv.ScanView(ctx)
+		watch, watchErr := f.kv.Watch(ctx)
+		pipeline, pipelineErr := f.kv.Pipeline(ctx)
+		if err := errors.Join(scanErr, watchErr, pipelineErr); err != nil {
+			t.Fatal(err)
+		}
+		for i, get := range getOps(0, keys...) {
+			n := uint64(i)
+			if err := errors.Join(scan.Send(&ostrakapb.ScanRequest{Shard: 1, Limit: 1}),
+				watch.Send(&ostrakapb.WatchRequest{Shard: 1, Create: []*ostrakapb.WatchCreate{{Watch: n, Credit: endless}}}),
+				pipeline.Send(&ostrakapb.PipelineRequest{Calls: []*ostrakapb.PipelineCall{{Number: n, Op: get}}})); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		wantOpen := func(streams float64, watches int) {
+			t.Helper()
+			synctest.Wait()
+			for _, method := range []string{"ScanView", "Watch", "Pipeline"} {
+				if n := sample(t, f.metrics, `ostraka_requests_in_flight{method="`+method+`",service="ostraka.v1.KV"}`); n != streams {
+					t.Errorf("%v calls of %s in flight, want %v", n, method, streams)
+				}
+			}
+			if got := f.watches.Stats(); got.Watches != int64(watches) || (got.Bytes == 0) != (watches == 0) {
+				t.Errorf("%+v, want %d watches", got, watches)
+			}
+		}
+		wantOpen(1, len(keys))
+		cancel()
+		wantOpen(0, 0)
+		for range store.RangeViewsMax {
+			if _, err := f.replicas[1].Store.FreezeRange(nil, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }
 
 // askAlone makes a call, and takes no answer.

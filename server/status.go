@@ -21,9 +21,9 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// This file alone knows gRPC's status codes. Handlers return Go errors; gate and Batch pass them through an
-// explainer, which looks them up in statusTable and attaches an ErrorDetail. Programs read the detail; the
-// codes serve people, proxies and dashboards. Its inverse is client/errors.go.
+// This file alone maps errors to gRPC status codes. Handlers return Go errors. The interceptors, and kvgrpc for single
+// operations, pass them to an explainer, which looks them up in statusTable and attaches an ErrorDetail. Programs read
+// the detail; the codes are for people, proxies and dashboards. client/errors.go is the inverse.
 
 const (
 	notDone        = ostrakapb.Outcome_OUTCOME_NOT_DONE

@@ -10,8 +10,8 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// This file is all that the server says about single operations. To add one, give it a row and its three functions:
-// the unary method, decode and encode. TestEveryOperationHasACompleteRow holds the table against kv.proto and the store.
+// To add an operation, give it a row here and three functions: its unary method, decode and encode.
+// TestEveryOperationHasACompleteRow checks the table against kv.proto and the store's command table.
 
 // operationTable has one row for each field of pb.Op. Rows are tried in order, so the frequent ones come first.
 func operationTable() []operation {
