@@ -169,7 +169,7 @@ func TestTopLevelFolders(t *testing.T) {
 	}
 	for _, e := range entries {
 		if e.IsDir() && !strings.HasPrefix(e.Name(), ".") && e.Name() != "data" && !slices.Contains(topFolders, e.Name()) {
-			t.Errorf("folder %s is not in design.md", e.Name())
+			t.Errorf("folder %s is not listed in topFolders", e.Name())
 		}
 	}
 }

@@ -446,7 +446,7 @@ func TestDataDirectoryIsLocked(t *testing.T) {
 	}
 }
 
-// The exit statuses of design.md, from the real binary against a real cluster.
+// The exit codes of docs/command-line.md, from the real binary against a real cluster.
 func TestExitStatuses(t *testing.T) {
 	notWithRace(t)
 	t.Parallel()
