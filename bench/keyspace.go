@@ -100,9 +100,9 @@ func (k *Keyspace) claimKey() []byte {
 func (k *Keyspace) Prefix() string { return string(k.prefix) }
 
 // Target is ForClient, except that an interrupted run waits for its writes in flight, each within the client's
-// timeout. Abandoned, they could be applied after Remove has returned.
-func (k *Keyspace) Target(reads ...client.ReadOption) Target {
-	return uninterruptedWrites{ForClient(k.client, reads...)}
+// timeout. Abandoned, they could be applied after Remove has returned. c need not be the client of Reserve.
+func (k *Keyspace) Target(c *client.Client, reads ...client.ReadOption) Target {
+	return uninterruptedWrites{ForClient(c, reads...)}
 }
 
 type uninterruptedWrites struct{ Target }

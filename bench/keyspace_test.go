@@ -48,7 +48,7 @@ func fill(t *testing.T, c *client.Client, keys, keySize int) *Keyspace {
 		t.Fatal(err)
 	}
 	cfg.KeyPrefix = k.Prefix()
-	if r, err := Run(t.Context(), cfg, k.Target()); err != nil || r.Errors > 0 {
+	if r, err := Run(t.Context(), cfg, k.Target(c)); err != nil || r.Errors > 0 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	return k

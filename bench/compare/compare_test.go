@@ -160,7 +160,7 @@ func TestADeadNodeIsNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-e.nodes[1].Exited()
-	if _, err := c.drive(ctx, load, e); err == nil || !strings.Contains(err.Error(), "etcd n2 has ended (signal: killed)") {
+	if _, err := c.drive(ctx, load, e); err == nil || !strings.Contains(err.Error(), "etcd n2 has exited (signal: killed)") {
 		t.Errorf("driven with two nodes: %v", err)
 	}
 }

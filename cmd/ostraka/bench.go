@@ -79,11 +79,19 @@ func (a *app) bench(ctx context.Context, f benchFlags) error {
 	if err := f.load.ValidateShared(); err != nil { // before a cluster is needed
 		return err
 	}
-	cl, err := client.New(ctx, f.connection.endpoints, client.WithTimeout(f.connection.timeout))
+	cl, err := client.New(ctx, f.connection.endpoints, f.connection.options()...)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
+	// A --timeout so short that the load fails must not make the clean-up fail too.
+	patient := f.connection
+	patient.timeout = max(patient.timeout, client.DefaultTimeout)
+	housekeeper, err := client.New(ctx, patient.endpoints, patient.options()...)
+	if err != nil {
+		return err
+	}
+	defer housekeeper.Close()
 
 	// Neither a closed pipe nor a closed terminal may end the process before it has removed its keys.
 	outliveReaders()
@@ -92,7 +100,7 @@ func (a *app) bench(ctx context.Context, f benchFlags) error {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
 	}
-	keys, err := bench.Reserve(ctx, cl, f.load)
+	keys, err := bench.Reserve(ctx, housekeeper, f.load)
 	if err != nil {
 		return err
 	}
@@ -102,11 +110,11 @@ func (a *app) bench(ctx context.Context, f benchFlags) error {
 	}
 	if f.keep {
 		a.say("using the key prefix %s (the keys will be kept)", keys.Prefix())
-		return a.measure(ctx, f, keys.Target(reads...))
+		return a.measure(ctx, f, keys.Target(cl, reads...))
 	}
 	a.say("using the key prefix %s (the keys will be deleted)", keys.Prefix())
-	err = a.measure(ctx, f, keys.Target(reads...))
-	removeErr := keys.Remove(context.WithoutCancel(ctx), f.connection.timeout, f.load.Progress)
+	err = a.measure(ctx, f, keys.Target(cl, reads...))
+	removeErr := keys.Remove(context.WithoutCancel(ctx), patient.timeout, f.load.Progress)
 	a.clearProgress()
 	if removeErr != nil { // not wrapped: the advice for its kind, such as "nothing was changed", would be wrong
 		return errors.Join(err, fmt.Errorf("some keys were not deleted (%v): `ostraka del --prefix %s` deletes them",
