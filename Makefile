@@ -34,8 +34,8 @@ run: build ## run a three-node cluster on this machine; Ctrl-C stops it
 test: ## run all tests, including those with real processes
 	$(GOTEST) -timeout 20m ./...
 
-test-quick: ## run the short tests, without end-to-end ones; for use between commits
-	$(GOTEST) -short $$(go list ./... | grep -v '/e2e$$')
+test-quick: ## run the short tests, without end-to-end, simulation and benchmark tools; for use between commits
+	$(GOTEST) -short $$(go list ./... | grep -vE '/(e2e$$|simtest$$|bench/)')
 
 ROUNDS ?= 10
 test-long: ## run the randomized tests with fresh seeds, ROUNDS (10) times

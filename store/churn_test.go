@@ -213,7 +213,7 @@ func (c *churn) crash() {
 
 func TestChurn(t *testing.T) {
 	rounds, ops := 6, 10_000
-	if raceEnabled {
+	if raceEnabled || testing.Short() {
 		rounds, ops = 3, 1_500
 	}
 	for _, shape := range []struct{ keys, slots int }{{300, 3}, {8_000, 2}, {8_000, 500}} {
