@@ -16,6 +16,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/connlimit"
+	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -111,10 +112,21 @@ func claimConnection(ctx context.Context, method string) (done func(), err error
 		return conn.Done, nil
 	default:
 		if err := conn.AdmitClient(); err != nil {
-			return nil, fmt.Errorf("%w: %w", raftfsm.ErrOverloaded, err)
+			return nil, refusal(method, err)
 		}
 	}
 	return func() {}, nil
+}
+
+// refusal is the error for a client over the connection limit.
+//
+// A client sends writes on a pipeline without waiting for the stream to open. Of all errors that end the stream, only
+// "not supported" tells it that none was read. It then falls back to unary calls, whose refusal means "not done".
+func refusal(method string, cause error) error {
+	if method == ostrakapb.KV_Pipeline_FullMethodName {
+		return fmt.Errorf("%w at the moment: %w", reqerr.ErrUnsupported, cause)
+	}
+	return fmt.Errorf("%w: %w", raftfsm.ErrOverloaded, cause)
 }
 
 func claimUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/ostraka-db/ostraka/bench/cluster"
 	"github.com/ostraka-db/ostraka/client"
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -19,30 +21,29 @@ func TestNodeSurvivesMoreConnectionsThanDescriptors(t *testing.T) {
 	const limit = 128
 	c := startCluster(t, cluster.Options{Shards: 1, HTTP: true,
 		Wrap: func(string) []string { return []string{"sh", "-c", `ulimit -n 128 && exec "$@"`, "sh"} }})
-	ctx := testContext(t)
+	ctx, cancel := context.WithTimeout(testContext(t), patience)
+	defer cancel()
 	full, peer := c.Nodes()[0], c.Nodes()[2]
 	kill(t, peer)
-	writer := connect(t, c)
-	if _, err := writer.Set(ctx, []byte("k"), nil); err != nil {
-		t.Fatal(err)
+	dial := func(node *cluster.Process) *grpc.ClientConn {
+		conn, err := ostrakapb.Dial(node.Address, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		return conn
 	}
+	var admitted []*grpc.ClientConn // one to each node
 	for _, node := range c.Nodes()[:2] {
-		refused := 0
-		for range limit {
-			conn, err := ostrakapb.Dial(node.Address, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			if _, err := ostrakapb.NewAdminClient(conn).Map(ctx, &ostrakapb.MapRequest{}); err != nil {
-				if refused++; !strings.Contains(err.Error(), "connections_max") {
-					t.Fatalf("a client over the limit: %v", err)
-				}
-				break
+		var err error
+		for clients := 0; err == nil && clients < limit; clients++ {
+			conn := dial(node)
+			if _, err = ostrakapb.NewAdminClient(conn).Map(ctx, &ostrakapb.MapRequest{}); clients == 0 {
+				admitted = append(admitted, conn)
 			}
 		}
-		if refused == 0 {
-			t.Fatalf("%s took %d clients", node.ID, limit)
+		if err == nil || !strings.Contains(err.Error(), "connections_max") {
+			t.Fatalf("%s, after up to %d clients: %v", node.ID, limit, err)
 		}
 	}
 	for _, address := range []string{full.Address, full.HTTPAddress} {
@@ -59,9 +60,7 @@ func TestNodeSurvivesMoreConnectionsThanDescriptors(t *testing.T) {
 	await(t, c, cluster.Healthy)
 	late := connect(t, c) // it gets the map from the restarted node
 	// A deadline that happens to fall within an attempt leaves the outcome unknown, so ask until one does not.
-	retrying, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	if err := insist(retrying, func() error {
+	if err := insist(ctx, func() error {
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err := late.Set(short, []byte("k"), nil)
@@ -77,9 +76,16 @@ func TestNodeSurvivesMoreConnectionsThanDescriptors(t *testing.T) {
 	if !strings.Contains(c.Logs(1<<20), "open_file_limit=128") {
 		t.Error("the log does not state the limit")
 	}
-	for range 10 { // more than two segments of the log
-		if _, err := writer.Set(ctx, []byte("k"), make([]byte, 7<<20)); err != nil {
+	admitted = append(admitted, dial(peer))
+	large := &ostrakapb.SetRequest{Key: []byte("k"), Value: make([]byte, 7<<20)}
+	for written, leader := 0, 0; written < 10; { // more than two segments of the log
+		switch _, err := ostrakapb.NewKVClient(admitted[leader]).Set(ctx, large); {
+		case err == nil:
+			written++
+		case ctx.Err() != nil:
 			t.Fatal(err)
+		default:
+			leader = (leader + 1) % len(admitted)
 		}
 	}
 	if logs := c.Logs(1 << 20); !full.Running() || strings.Contains(logs, "too many open files") {
