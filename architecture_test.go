@@ -37,6 +37,13 @@ var mayImport = map[string][]string{
 	"server/internal/exec":    {"server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
 	"server/internal/kvgrpc": {"server/internal/exec", "server/internal/latency", "server/internal/reqerr",
 		"server/internal/watch", "raftfsm", "store", "shard", "proto"},
+	// A node's place in its cluster. None of these knows the request path.
+	"server/internal/connlimit": {},
+	"server/internal/identity":  {"raftfsm", "shard", "proto"},
+	"server/internal/recovery":  {"server/internal/identity", "raftfsm", "shard", "proto"},
+	"server/internal/control": {"server/internal/identity", "server/internal/reqerr", "raftfsm", "store", "shard",
+		"proto"},
+	"server/internal/admin": {"server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// It echoes messages as KV carries them.
