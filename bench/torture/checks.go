@@ -11,14 +11,16 @@ import (
 )
 
 const (
-	// checkEvery is how many rounds pass between two checks of the whole: some faults should strike a cluster that has not got over the last ones.
+	// checkEvery is how many rounds pass between two checks of the whole: some faults should strike a cluster that has
+	// not got over the last ones.
 	checkEvery = 3
 	// convergeMax bounds how long replicas may take to be equal once nothing is written any more.
 	convergeMax = time.Minute
-	// goroutinesMore and memoryMoreBytes are what a node may have more than before the load: connections of the status, pools, histories of changes. After
-	// minutes of overload it was up to 100 MiB, and what a fresh one takes differs by 60.
-	// While the clients are connected, their streams take clientGoroutines: a dozen each, most of them readers that wait for more. Keys may take keysFactor
-	// times their own memory: garbage is collected once there is as much again.
+	// goroutinesMore and memoryMoreBytes are what a node may have more than before the load: connections of the status,
+	// pools, histories of changes. After minutes of overload it was up to 100 MiB, and what a fresh one takes differs
+	// by 60. While the clients are connected, their streams take clientGoroutines: a dozen each, most of them readers
+	// that wait for more. Keys may take keysFactor times their own memory: garbage is collected once there is as much
+	// again.
 	goroutinesMore   = 60
 	clientGoroutines = 500
 	memoryMoreBytes  = 160 << 20
@@ -55,7 +57,8 @@ func (t *torture) checkAtEnd(before map[string]usage) error {
 	return t.checkUsage(ctx, before, goroutinesMore)
 }
 
-// checkContents waits until the replicas are equal, and reads back what was acknowledged: all, or what is new since the last time.
+// checkContents waits until the replicas are equal, and reads back what was acknowledged: all, or what is new since the
+// last time.
 func (t *torture) checkContents(ctx context.Context, all bool) error {
 	converging, stop := context.WithTimeout(ctx, convergeMax)
 	defer stop()

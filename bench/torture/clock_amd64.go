@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clock is that of one process, which can be set and made faster or slower while the machine's is left alone. A process asks for the time
-// in code that the kernel has mapped into it, the vDSO. Its first instruction is replaced by a jump to warpedClock, which lies in the unused end of that
-// mapping. So all of the process has that time, timers included.
+// clock is that of one process, which can be set and made faster or slower while the machine's is left alone. A process
+// asks for the time in code that the kernel has mapped into it, the vDSO. Its first instruction is replaced by a jump
+// to warpedClock, which lies in the unused end of that mapping. So all of the process has that time, timers included.
 //
 //	[vdso] ┌──────────────┬────────────────────────┬─────────────┬────────┐
 //	       │ ELF header … │ clock_gettime: jmp ────┼─► warped… │  zeros │
@@ -117,7 +117,8 @@ func (c *clock) instructions() []byte {
 	return code
 }
 
-// whileStopped stops the process at a moment in which no thread is in what will be written, and lets it go on, unless it was stopped before.
+// whileStopped stops the process at a moment in which no thread is in what will be written, and lets it go on, unless
+// it was stopped before.
 func (c *clock) whileStopped(write func(*os.File) error) error {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.pid))
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// detour leads what a node sends through this process, packet by packet, which hands it on late, and out of order if asked to. Answers come the usual
-// way. The kernel's netem would do, but many kernels lack it; a proxy for connections could not reorder anything.
+// detour leads what a node sends through this process, packet by packet, which hands it on late, and out of order if
+// asked to. Answers come the usual way. The kernel's netem would do, but many kernels lack it; a proxy for connections
+// could not reorder anything.
 //
 //	n1 ── route to n2 ──► tun of n1 ──► here: each packet waits ──► tun of n2 ──► n2
 type detour struct {

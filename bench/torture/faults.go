@@ -116,7 +116,8 @@ func ring(r *rand.Rand, nodes []string) action {
 	return action{Fault: "ring", Nodes: around}
 }
 
-// amount adds one in [from, to] to a plan: a percentage of packets, kbit/s, milliseconds; of clocks minutes, or thousandths.
+// amount adds one in [from, to] to a plan: a percentage of packets, kbit/s, milliseconds; of clocks minutes, or
+// thousandths.
 func amount(plan func(*rand.Rand, []string) action, from, to int) func(*rand.Rand, []string) action {
 	return func(r *rand.Rand, nodes []string) action {
 		a := plan(r, nodes)
@@ -210,8 +211,8 @@ func wipe(ctx context.Context, t *torture, a action) error {
 	})
 }
 
-// rotLog flips bits in the oldest file of a node's log, and rotSnapshots in all snapshots: the replicas that are struck must
-// notice, never vote again, and be replaced.
+// rotLog flips bits in the oldest file of a node's log, and rotSnapshots in all snapshots: the replicas that are struck
+// must notice, never vote again, and be replaced.
 func rotLog(ctx context.Context, t *torture, a action) error {
 	return rot(ctx, t, a, "wal/*.wal", 1)
 }
@@ -306,7 +307,8 @@ func cutFromNodes(_ context.Context, t *torture, a action) error {
 	return failed
 }
 
-// refuse leaves a node to its clients too, but the others answer it with a reset, as where a process has ended: so it knows at once.
+// refuse leaves a node to its clients too, but the others answer it with a reset, as where a process has ended: so it
+// knows at once.
 func refuse(_ context.Context, t *torture, a action) error {
 	var failed error
 	for _, other := range t.names {

@@ -63,7 +63,8 @@ func parse() (opts options, bad string, err error) {
 	flag.IntVar(&opts.shards, "shards", 3, "number of shards; 0: the binary's default")
 	flag.Uint64Var(&opts.seed, "seed", 0, "seed of the script; 0: a new one, which is printed")
 	flag.Float64Var(&minutes, "minutes", 5, "length of the load")
-	flag.StringVar(&only, "only", "", "faults to inject, comma-separated; empty: all that this machine supports; \"none\" lists them")
+	flag.StringVar(&only, "only", "",
+		"faults to inject, comma-separated; empty: all that this machine supports; \"none\" lists them")
 	flag.StringVar(&replay, "replay", "", "repeat the script.json of an earlier run")
 	flag.BoolVar(&opts.untilBad, "until-bad", false, "stop at the first violation")
 	flag.StringVar(&opts.ledger, "ledger", "", "Markdown file of totals and failed runs to add this run to")
@@ -112,8 +113,8 @@ func parse() (opts options, bad string, err error) {
 	return opts, bad, err
 }
 
-// claim empties the run's directory, which no other may use until this process ends, and keeps the binary there: a build that comes meanwhile changes
-// nothing. The script to replay has been read by now, even where it lay there.
+// claim empties the run's directory, which no other may use until this process ends, and keeps the binary there: a
+// build that comes meanwhile changes nothing. The script to replay has been read by now, even where it lay there.
 func (o *options) claim() error {
 	binary, err := os.ReadFile(o.binary) // which may be the one that an earlier run has kept there
 	if err != nil {

@@ -12,13 +12,15 @@ import (
 const (
 	// maxMemoryMiB is every node's --max-memory: small, so that it is soon full, and more than the load writes in hours.
 	maxMemoryMiB = 64
-	// besideMiB is what docs/operations.md tells to leave for all else that a process needs. The kernel ends one that takes more.
+	// besideMiB is what docs/operations.md tells to leave for all else that a process needs. The kernel ends one that
+	// takes more.
 	besideMiB = 256
 	// fullMax bounds how long it may take to fill memory, and to make room.
 	fullMax = 30 * time.Second
 )
 
-// limitMemory has the kernel bound the memory of each node's process, where it can: what no node may pass then holds under every fault.
+// limitMemory has the kernel bound the memory of each node's process, where it can: what no node may pass then holds
+// under every fault.
 func (t *torture) limitMemory() {
 	var err error
 	if t.groups, err = cluster.BoundMemory((maxMemoryMiB+besideMiB)<<20, t.names...); err != nil {
@@ -36,7 +38,8 @@ func (t *torture) checkKilled() {
 	}
 }
 
-// fillMemory has the cluster filled until it refuses to take more. All other clients go on: what they do to keys that exist must work.
+// fillMemory has the cluster filled until it refuses to take more. All other clients go on: what they do to keys that
+// exist must work.
 func fillMemory(ctx context.Context, t *torture, _ action) error {
 	filling, cancel := context.WithTimeout(ctx, fullMax)
 	defer cancel()

@@ -21,8 +21,8 @@ import (
 //	┌──────────────┴─ bridge ─┬──────────────┐
 //	n1 10.77.0.1         n2 10.77.0.2    n3 10.77.0.3        one namespace each
 //
-// All of it lives in namespaces that are this process's own (see enterNamespace): nothing of the machine's own network is touched, several runs can go
-// side by side, and what a killed one leaves goes with it. One goroutine's.
+// All of it lives in namespaces that are this process's own (see enterNamespace): nothing of the machine's own network
+// is touched, several runs can go side by side, and what a killed one leaves goes with it. One goroutine's.
 type network struct {
 	nodes []string
 	// drops holds, for each node, the firewall's rules by the fault that made them.
@@ -56,8 +56,8 @@ func needsOfNetwork() string {
 	return ""
 }
 
-// enterNamespace runs this program again in network and mount namespaces of its own and returns its exit status; in that second
-// run it returns at once. They go with their last process, and with them the nodes' namespaces and disks.
+// enterNamespace runs this program again in network and mount namespaces of its own and returns its exit status; in
+// that second run it returns at once. They go with their last process, and with them the nodes' namespaces and disks.
 func enterNamespace(args ...string) (status int, inside bool, err error) {
 	if os.Getenv(namespaceEnv) != "" {
 		return 0, true, errors.Join(os.MkdirAll(namespaceDir, 0o755), run("mount", "-t", "tmpfs", "tmpfs", namespaceDir),
@@ -83,7 +83,8 @@ func enterNamespace(args ...string) (status int, inside bool, err error) {
 // endings are the signals that end a run early.
 var endings = []os.Signal{os.Interrupt, syscall.SIGTERM}
 
-// runToItsEnd runs a command, and leaves it to that what a signal ends. Dying here would kill it, with disks frozen and nothing checked.
+// runToItsEnd runs a command, and leaves it to that what a signal ends. Dying here would kill it, with disks frozen and
+// nothing checked.
 func runToItsEnd(cmd *exec.Cmd) error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, endings...)
@@ -175,8 +176,8 @@ func (n *network) cut(from, to string) error {
 	return n.add(to, "cut", fmt.Sprintf("ip saddr %s drop", n.host(from)))
 }
 
-// cutBoth cuts both ways between two nodes, or a node and the clients. Clients have no firewall of their own: they are cut off
-// at the node's, on the way out too.
+// cutBoth cuts both ways between two nodes, or a node and the clients. Clients have no firewall of their own: they are
+// cut off at the node's, on the way out too.
 func (n *network) cutBoth(a, b string) error {
 	if b == "clients" {
 		return errors.Join(n.cut(b, a), n.add(a, "cut", fmt.Sprintf("ip daddr %s drop", n.host(b))))
@@ -184,7 +185,8 @@ func (n *network) cutBoth(a, b string) error {
 	return errors.Join(n.cut(a, b), n.cut(b, a))
 }
 
-// refuse resets all connections between two nodes; one of them answers what the other sends, which is enough for both ways.
+// refuse resets all connections between two nodes; one of them answers what the other sends, which is enough for both
+// ways.
 func (n *network) refuse(from, to string) error {
 	return n.add(to, "cut", fmt.Sprintf("ip saddr %s meta l4proto tcp reject with tcp reset", n.host(from)))
 }

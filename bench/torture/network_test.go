@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Ctrl-C ends a run as its length does: with checks, the line in the ledger, and disks that are thawed. So the process outside must not die of it, which would
-// take the one inside with it.
+// Ctrl-C ends a run as its length does: with checks, the line in the ledger, and disks that are thawed. So the process
+// outside must not die of it, which would take the one inside with it.
 func TestRunIsInterrupted(t *testing.T) {
 	if why := needsOfNetwork(); why != "" {
 		t.Skip("this needs ", why)
@@ -62,7 +62,8 @@ func TestRunIsInterrupted(t *testing.T) {
 	}
 }
 
-// What a node sends by the detour comes late, in order or not as asked for, and all of it; once that is healed it comes at once.
+// What a node sends by the detour comes late, in order or not as asked for, and all of it; once that is healed it comes
+// at once.
 func TestDelayedPackets(t *testing.T) {
 	if why := needsOfNetwork(); why != "" {
 		t.Skip("this needs ", why)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// script is what will be done to a cluster: rounds, one after the other. The same seed makes the same script. It does not
-// make the same run: processes, disks and networks are real.
+// script is what will be done to a cluster: rounds, one after the other. The same seed makes the same script. It does
+// not make the same run: processes, disks and networks are real.
 type script struct {
 	Seed   uint64  `json:"seed"`
 	Nodes  int     `json:"nodes"`

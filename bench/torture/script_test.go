@@ -31,7 +31,8 @@ func TestSeedMakesTheSameScript(t *testing.T) {
 	}
 }
 
-// Every fault comes up, names nodes that there are, rounds without faults are mixed in, and two faults of a kind never meet.
+// Every fault comes up, names nodes that there are, rounds without faults are mixed in, and two faults of a kind never
+// meet.
 func TestScriptsUseEveryFault(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4", "n5"}
 	w := newScriptWriter(3, faults, nodes)

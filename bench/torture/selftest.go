@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// badBuild is a switch of package raftfsm/knownbad and the faults under which it must be caught. A harness that passes such a
-// build is worth nothing.
+// badBuild is a switch of package raftfsm/knownbad and the faults under which it must be caught. A harness that passes
+// such a build is worth nothing.
 type badBuild struct {
 	name   string
 	faults []string
@@ -40,7 +40,8 @@ var errNotCaught = errors.New("not caught")
 // good is the build that lacks nothing.
 const good = "good"
 
-// buildNamed returns a bad build; or the good one, with all faults that strike the bad ones: what catches those must not catch it.
+// buildNamed returns a bad build; or the good one, with all faults that strike the bad ones: what catches those must
+// not catch it.
 func buildNamed(name string) (badBuild, error) {
 	whole := badBuild{name: good}
 	for _, bad := range badBuilds {
@@ -55,7 +56,8 @@ func buildNamed(name string) (badBuild, error) {
 	return whole, nil
 }
 
-// selftest runs a bad build until it is caught, for opts.length at most, or the good one for as long. The binary must be built with the tag knownbad.
+// selftest runs a bad build until it is caught, for opts.length at most, or the good one for as long. The binary must
+// be built with the tag knownbad.
 func selftest(ctx context.Context, opts options, name string) error {
 	build, err := buildNamed(name)
 	if err != nil {
@@ -77,8 +79,8 @@ func selftest(ctx context.Context, opts options, name string) error {
 	return nil
 }
 
-// selftests runs all builds, each by a process of its own, with its own network: so several go side by side, one for every two processors. The good one, which takes
-// longest, comes first.
+// selftests runs all builds, each by a process of its own, with its own network: so several go side by side, one for
+// every two processors. The good one, which takes longest, comes first.
 func selftests(ctx context.Context, opts options) error {
 	self, err := os.Executable()
 	if err != nil {

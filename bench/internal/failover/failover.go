@@ -1,6 +1,7 @@
-// Package failover measures how long the clients of a replicated database wait when the process that leads is ended, again
-// and again. To every group of replicas a write is sent every few milliseconds, whether or not earlier ones were answered, so that calls
-// which hang hide nothing; what counts is the longest time between two acknowledgements of the group that fared worst.
+// Package failover measures how long the clients of a replicated database wait when the process that leads is ended,
+// again and again. To every group of replicas a write is sent every few milliseconds, whether or not earlier ones were
+// answered, so that calls which hang hide nothing; what counts is the longest time between two acknowledgements of the
+// group that fared worst.
 //
 //	all well? ─► writes get going ─► the node that leads most is ended ─► every group is served again ─► it is started again
 //
@@ -37,8 +38,8 @@ type Cluster interface {
 // Sample is what the end of one process did.
 type Sample struct {
 	Node string
-	// Gap is the longest time between two acknowledgements of one group's writes, which are sent every writeEvery, from just
-	// before the end until every group is served again.
+	// Gap is the longest time between two acknowledgements of one group's writes, which are sent every writeEvery, from
+	// just before the end until every group is served again.
 	Gap time.Duration
 	// Failed counts the calls begun until then that failed, after all that their client tried. FirstError is one of them.
 	Failed     int

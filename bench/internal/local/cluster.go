@@ -131,8 +131,9 @@ func (o *Options) addresses() ([]string, error) {
 	return addresses, nil
 }
 
-// FreeAddresses returns loopback addresses that were free a moment ago. All are held at once, so that they differ. Where all of 127.0.0.0/8
-// is this machine, they are of a random host in it: a port whose node is down for a while is then not taken by another cluster.
+// FreeAddresses returns loopback addresses that were free a moment ago. All are held at once, so that they differ.
+// Where all of 127.0.0.0/8 is this machine, they are of a random host in it: a port whose node is down for a while is
+// then not taken by another cluster.
 func FreeAddresses(n int) ([]string, error) {
 	host := "127.0.0.1"
 	if runtime.GOOS == "linux" {
@@ -199,8 +200,8 @@ func Converged(s *client.Status) bool {
 	return true
 }
 
-// Healthy holds for a status in which every node is up, every shard has a leader, and all replicas run, vote and are whole,
-// those of the cluster's own state too.
+// Healthy holds for a status in which every node is up, every shard has a leader, and all replicas run, vote and are
+// whole, those of the cluster's own state too.
 func Healthy(s *client.Status) bool {
 	if !Led(s) {
 		return false

@@ -1,7 +1,7 @@
-// Package expiry measures how much a million keys that expire in the same second disturb everybody else: a cluster of three processes is
-// filled with them, an open loop of reads and writes of other keys runs for as long before that second as after it, and the percentiles of both
-// are printed side by side. One stall of a shared machine decides a p99, so that is done in rounds, each with a cluster of its own. The last one waits until the
-// expired keys are gone.
+// Package expiry measures how much a million keys that expire in the same second disturb everybody else: a cluster of
+// three processes is filled with them, an open loop of reads and writes of other keys runs for as long before that
+// second as after it, and the percentiles of both are printed side by side. One stall of a shared machine decides a
+// p99, so that is done in rounds, each with a cluster of its own. The last one waits until the expired keys are gone.
 //
 //	make bench-expiry
 package expiry
@@ -43,10 +43,12 @@ func Run(ctx context.Context, args []string) error {
 	flag.Float64Var(&o.rate, "rate", 2000, "calls per second on other keys, half reads and half writes")
 	flag.IntVar(&o.clients, "clients", 64, "concurrent callers")
 	flag.DurationVar(&o.window, "window", 5*time.Second, "how long to measure before the keys expire, and after")
-	flag.DurationVar(&o.life, "life", 35*time.Second, "time from the first write to the expiry; the writes and one -window must fit in")
+	flag.DurationVar(&o.life, "life", 35*time.Second,
+		"time from the first write to the expiry; the writes and one -window must fit in")
 	flag.IntVar(&o.shards, "shards", 0, "shards; 0: the default")
 	flag.IntVar(&o.rounds, "rounds", 7, "number of rounds")
-	flag.DurationVar(&o.wait, "wait", 5*time.Minute, "how long the last round waits for the keys to be removed; 0: it does not")
+	flag.DurationVar(&o.wait, "wait", 5*time.Minute,
+		"how long the last round waits for the keys to be removed; 0: it does not")
 	if err := flag.CommandLine.Parse(args); err != nil {
 		return err
 	}

@@ -118,7 +118,8 @@ func fillAndMeasure(o options) (f storeFigure, err error) {
 	return f, nil
 }
 
-// operations times scans, and gets and overwrites of random keys, in turns: a shared machine's memory is not as fast in one second as in the next.
+// operations times scans, and gets and overwrites of random keys, in turns: a shared machine's memory is not as fast in
+// one second as in the next.
 func (f *storeFigure) operations(s *store.Store, o options) error {
 	const turns, groups = 15, 10_000
 	bare, unmap, err := newBareArrays(o.keys, o.valueBytes)
@@ -341,9 +342,10 @@ func loadAndMeasure(o options) (f loadFigure, err error) {
 	return loadFigure{Seconds: took.Seconds(), MBs: float64(info.Size()) / 1e6 / took.Seconds(), RSSBytesPerKey: rss / float64(o.keys)}, err
 }
 
-// churnAndMeasure fills a store and then writes five times as many operations: values of half to one and a half the size, a tenth deletes,
-// a tenth with a TTL that ends within the run, and reaping all the while. With such a mix each hole is soon filled by another item. If sizes drift, they
-// begin twice as long and come down to that in the first half: all pages of the larger ones have to be emptied and given back.
+// churnAndMeasure fills a store and then writes five times as many operations: values of half to one and a half the
+// size, a tenth deletes, a tenth with a TTL that ends within the run, and reaping all the while. With such a mix each
+// hole is soon filled by another item. If sizes drift, they begin twice as long and come down to that in the first
+// half: all pages of the larger ones have to be emptied and given back.
 func churnAndMeasure(o options, drift bool) (f churnFigure, err error) {
 	s := newStore()
 	random := rand.New(rand.NewPCG(5, 6))

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bareArrays are less than any store with an index can be: a key's hash picks a number from one array, and that a value from another. No key is kept or
-// compared, none collides, nothing is locked. What a get takes here is what the machine's memory makes it take.
+// bareArrays are less than any store with an index can be: a key's hash picks a number from one array, and that a value
+// from another. No key is kept or compared, none collides, nothing is locked. What a get takes here is what the
+// machine's memory makes it take.
 type bareArrays struct {
 	numbers, values []byte
 	valueBytes      int
@@ -39,7 +40,8 @@ func newBareArrays(keys, valueBytes int) (a *bareArrays, unmap func() error, err
 // get is so short that the processor begins the next one while it waits for this one's memory.
 func (a *bareArrays) get(key, dst []byte) []byte { return a.at(maphash.Bytes(a.seed, key), dst) }
 
-// getAlone is get where it can't, as for a caller that has more to do between two: the value before has a part in the hash.
+// getAlone is get where it can't, as for a caller that has more to do between two: the value before has a part in the
+// hash.
 func (a *bareArrays) getAlone(key, dst []byte) {
 	a.before = a.at(maphash.Bytes(a.seed, key)^uint64(a.before), dst)[0]
 }

@@ -45,7 +45,8 @@ func Run(ctx context.Context, args []string) error {
 	redis, _ := exec.LookPath("redis-server")
 	flag.IntVar(&o.keys, "keys", 4_000_000, "`number` of keys")
 	flag.IntVar(&o.valueBytes, "value-size", 128, "`bytes` of a value")
-	flag.IntVar(&o.writeRate, "write-rate", 100_000, "overwrites per `second` during a snapshot of the store; 0: unlimited")
+	flag.IntVar(&o.writeRate, "write-rate", 100_000,
+		"overwrites per `second` during a snapshot of the store; 0: unlimited")
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of restarts and of snapshots, of which the median is shown")
 	flag.StringVar(&o.only, "only", "", "one `part`: store or servers")
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka `executable`")

@@ -67,8 +67,8 @@ func retry(ctx context.Context, call func() error) error {
 	}
 }
 
-// restart kills the node and returns the seconds from the start of its next process to a linearizable read. That is all a user waits for: log and
-// snapshot read and checked, a leader elected, the log behind the snapshot applied.
+// restart kills the node and returns the seconds from the start of its next process to a linearizable read. That is all
+// a user waits for: log and snapshot read and checked, a leader elected, the log behind the snapshot applied.
 func (n *node) restart(ctx context.Context) (seconds float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -96,7 +96,8 @@ func (n *node) restart(ctx context.Context) (seconds float64, err error) {
 	return seconds, nil
 }
 
-// readLast reads a key, and gives up soon: a client that waits pauses ever longer between its tries, which would be measured.
+// readLast reads a key, and gives up soon: a client that waits pauses ever longer between its tries, which would be
+// measured.
 func (n *node) readLast(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 40*time.Millisecond)
 	defer cancel()
@@ -111,7 +112,8 @@ func (n *node) readLast(ctx context.Context) error {
 	return err
 }
 
-// snapshotting tells whether the shard's snapshot is being written: its newest file stands aside. So do old ones, while they are removed.
+// snapshotting tells whether the shard's snapshot is being written: its newest file stands aside. So do old ones, while
+// they are removed.
 func (n *node) snapshotting() (aside bool) {
 	files, _ := filepath.Glob(filepath.Join(n.DataDir, "snap", "1", "*.snap*"))
 	newest := 0
@@ -208,7 +210,8 @@ func (n *node) busy(ctx context.Context) (f busyFigure, err error) {
 
 const busyCallers = 256
 
-// watch returns for how long a snapshot was being written, or was not, and the most that the node had of resident memory meanwhile.
+// watch returns for how long a snapshot was being written, or was not, and the most that the node had of resident
+// memory meanwhile.
 func (n *node) watch(ctx context.Context, snapshotting bool) (took time.Duration, most float64) {
 	began := time.Now()
 	for ; n.snapshotting() == snapshotting && ctx.Err() == nil; time.Sleep(glance) {

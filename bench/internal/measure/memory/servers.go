@@ -23,7 +23,8 @@ type nodeFigure struct {
 	Snapshots          []busyFigure `json:"snapshots"` // by round
 }
 
-// measureServers fills a node, and Redis where there is one, restarts them in turns, and has the node write snapshots under load.
+// measureServers fills a node, and Redis where there is one, restarts them in turns, and has the node write snapshots
+// under load.
 func (r *report) measureServers(ctx context.Context, o options) (failed error) {
 	n, err := startNode(ctx, o)
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 const (
 	// beat is how often calls that are due are begun.
 	beat = time.Millisecond
-	// beginAtOnce calls are begun before they have their turn. A generator that has fallen behind would else make goroutines by the ten thousand,
-	// each with a new stack, and fall further behind.
+	// beginAtOnce calls are begun before they have their turn. A generator that has fallen behind would else make
+	// goroutines by the ten thousand, each with a new stack, and fall further behind.
 	beginAtOnce = 16
 	// windowLength is that of the time series from which a recovery is read.
 	windowLength = 250 * time.Millisecond
@@ -37,8 +37,8 @@ type stage struct {
 	duration time.Duration
 	// deadline is how long after it was due a call's answer is of use.
 	deadline time.Duration
-	// inFlightMax bounds the calls under way. One that is due beyond it is not sent, and counted as such: the generator must not
-	// be what collapses.
+	// inFlightMax bounds the calls under way. One that is due beyond it is not sent, and counted as such: the generator
+	// must not be what collapses.
 	inFlightMax int64
 }
 

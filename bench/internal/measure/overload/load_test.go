@@ -11,8 +11,9 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-// TestEveryDueCallIsCounted: a target that stands still for a second leaves late calls, refused ones and ones that could not be sent, and
-// the generator neither waits for it nor has more under way than it may. Afterwards the recovery is seen where it was.
+// TestEveryDueCallIsCounted: a target that stands still for a second leaves late calls, refused ones and ones that
+// could not be sent, and the generator neither waits for it nor has more under way than it may. Afterwards the recovery
+// is seen where it was.
 func TestEveryDueCallIsCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

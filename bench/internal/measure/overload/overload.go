@@ -1,15 +1,16 @@
-// Package overload measures what a cluster of three real processes does when it is asked for more than it can do: it finds
-// the highest load of an open loop that is still answered in time, and offers multiples of it. Each comes all of a sudden, after half of
-// that load, and is followed by the same, to see how soon all is as before. That is done in rounds, and medians
-// are shown: a shared machine is not as fast in one minute as in the next.
+// Package overload measures what a cluster of three real processes does when it is asked for more than it can do: it
+// finds the highest load of an open loop that is still answered in time, and offers multiples of it. Each comes all of
+// a sudden, after half of that load, and is followed by the same, to see how soon all is as before. That is done in
+// rounds, and medians are shown: a shared machine is not as fast in one minute as in the next.
 //
 //	go run ./bench/measure overload -binary ./ostraka -json overload.json -plot overload.svg
 //
-// Calls are due at fixed intervals whatever became of those before, and their latency counts from then. Several clients of the
-// library make them, with connections, retries and budgets of their own. Goodput is what is answered within the deadline. The nodes
-// have one half of the machine's processors and the generator the other, so that neither slows the other down. For reads the nodes may only use a part
-// of theirs: to ask for one, and to take its answer, costs about as much as to answer it, and the generator has to ask for ten times too much.
-// What it could not send it counts, and its own processor time stands beside each figure.
+// Calls are due at fixed intervals whatever became of those before, and their latency counts from then. Several clients
+// of the library make them, with connections, retries and budgets of their own. Goodput is what is answered within the
+// deadline. The nodes have one half of the machine's processors and the generator the other, so that neither slows the
+// other down. For reads the nodes may only use a part of theirs: to ask for one, and to take its answer, costs about as
+// much as to answer it, and the generator has to ask for ten times too much. What it could not send it counts, and its
+// own processor time stands beside each figure.
 package overload
 
 import (
@@ -51,7 +52,8 @@ type options struct {
 	nodeCores   float64
 }
 
-// keys is how many there are: few, since what matters here is how many calls there are, and together dataBytesMax at most.
+// keys is how many there are: few, since what matters here is how many calls there are, and together dataBytesMax at
+// most.
 func (o options) keys() int { return min(10_000, dataBytesMax/max(o.valueSize, 1)) }
 
 const dataBytesMax = 64 << 20
@@ -65,12 +67,14 @@ func Run(ctx context.Context, args []string) error {
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each load is offered")
 	flag.IntVar(&o.shards, "shards", 3, "number of shards")
 	flag.IntVar(&o.clients, "clients", 4, "number of clients, each with its own connections")
-	flag.IntVar(&o.valueSize, "value-size", 0, "bytes per value, large so that one generator can overload the nodes; 0: 4 KiB for writes, 64 KiB for reads")
+	flag.IntVar(&o.valueSize, "value-size", 0,
+		"bytes per value, large so that one generator can overload the nodes; 0: 4 KiB for writes, 64 KiB for reads")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each stage")
 	flag.DurationVar(&o.deadline, "deadline", 500*time.Millisecond, "a later response does not count as goodput")
 	flag.DurationVar(&o.recovery, "recovery", 10*time.Second, "how long to wait for a recovery")
 	flag.Int64Var(&o.inFlightMax, "in-flight", 100_000, "most calls in flight; calls beyond that count as unsent")
-	flag.Float64Var(&o.nodeCores, "node-cores", 0.1, "CPU quota of each node for reads, where cgroups are available; 0: none")
+	flag.Float64Var(&o.nodeCores, "node-cores", 0.1,
+		"CPU quota of each node for reads, where cgroups are available; 0: none")
 	jsonPath := flag.String("json", "", "write the results to this `file`")
 	plotPath := flag.String("plot", "", "write an SVG plot to this `file`")
 	if err := flag.CommandLine.Parse(args); err != nil {
@@ -101,8 +105,8 @@ func Run(ctx context.Context, args []string) error {
 
 const apartVar = "OSTRAKA_OVERLOAD_APART"
 
-// keepApart moves this process to the second half of the processors, by starting it anew there, and returns the command that puts
-// a node on the first half; nil where there is only one processor, or no taskset.
+// keepApart moves this process to the second half of the processors, by starting it anew there, and returns the command
+// that puts a node on the first half; nil where there is only one processor, or no taskset.
 func keepApart() ([]string, error) {
 	if nodes := os.Getenv(apartVar); nodes != "" {
 		return []string{"taskset", "-c", nodes}, nil
@@ -173,8 +177,9 @@ func (o options) withCluster(ctx context.Context, apart []string, use func([]*cl
 	return l, err
 }
 
-// quotaPeriod is how often a node gets its processor time. When it has used that it stands still until the next period, so this must be short
-// beside the latencies that are measured. The kernel gives no less than 1 ms at a time: a tenth of a processor.
+// quotaPeriod is how often a node gets its processor time. When it has used that it stands still until the next period,
+// so this must be short beside the latencies that are measured. The kernel gives no less than 1 ms at a time: a tenth
+// of a processor.
 const quotaPeriod = 10 * time.Millisecond
 
 // newQuotas bounds the processor time of each node; cores may be a fraction.
@@ -247,7 +252,8 @@ func (o options) offerAll(ctx context.Context, l *loadReport, calls []call) erro
 // calm is longer than a client remembers an overload.
 const calm = 1500 * time.Millisecond
 
-// calmDown offers half the sustainable load until all has been well for calm, and returns how long it was not; o.recovery or more: it still is not.
+// calmDown offers half the sustainable load until all has been well for calm, and returns how long it was not;
+// o.recovery or more: it still is not.
 func (o options) calmDown(ctx context.Context, l *loadReport, calls []call) (took time.Duration) {
 	for passed := time.Duration(0); took < o.recovery; passed += calm {
 		unwell := o.stage(l.Sustainable.Rate/2, calm).run(ctx, calls).recovered()
@@ -261,8 +267,8 @@ func (o options) calmDown(ctx context.Context, l *loadReport, calls []call) (too
 
 const searchStep = 1.2
 
-// findSustainable looks for the highest load that is answered in time, in steps of a fifth from what a closed loop does: an open one may
-// do more, since more calls share each of the log's entries, or less.
+// findSustainable looks for the highest load that is answered in time, in steps of a fifth from what a closed loop
+// does: an open one may do more, since more calls share each of the log's entries, or less.
 func (o options) findSustainable(ctx context.Context, load string, calls []call) (sustainable *Outcome, err error) {
 	if _, err := closedLoop(ctx, calls); err != nil { // memory and files grow to what they need
 		return nil, err

@@ -18,8 +18,9 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// echoer answers each message of a stream with the same: at once, by way of the next echoer, or once it is on its own disk and one of the next ones has answered.
-// It borrows the method and the codec of KV's pipeline, which hands bytes over as they are.
+// echoer answers each message of a stream with the same: at once, by way of the next echoer, or once it is on its own
+// disk and one of the next ones has answered. It borrows the method and the codec of KV's pipeline, which hands bytes
+// over as they are.
 type echoer struct {
 	ostrakapb.UnimplementedKVServer
 	next []*echoClient
@@ -39,7 +40,8 @@ func (e *echoer) work(ctx context.Context) (func([]byte) error, error) {
 	return func([]byte) error { return nil }, nil
 }
 
-// lead does the least that a leader can: each message goes to all next ones while it is synced here, and the first answer will do.
+// lead does the least that a leader can: each message goes to all next ones while it is synced here, and the first
+// answer will do.
 func (e *echoer) lead(ctx context.Context) func([]byte) error {
 	type copying struct {
 		message []byte

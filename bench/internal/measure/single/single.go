@@ -1,11 +1,13 @@
-// Package single measures one caller alone, against what its calls can't do without: bare gRPC echoes and a sync of the disk.
+// Package single measures one caller alone, against what its calls can't do without: bare gRPC echoes and a sync of the
+// disk.
 //
 //	make build && go run ./bench/measure single -binary ./ostraka
 //
-// A linearizable read crosses the network twice, one hop behind the other, and so does a write, which has to be synced too; a stale read
-// crosses it once. So beside the cluster run two processes that echo messages, the second behind the first, with nothing in between but gRPC's
-// streams. Three more echo as a leader and its followers would, each after a sync: that is what it costs a write that all share one disk and
-// a few processors. All are called in turn, a few dozen calls each, so that what disturbs the machine disturbs them alike; medians are printed.
+// A linearizable read crosses the network twice, one hop behind the other, and so does a write, which has to be synced
+// too; a stale read crosses it once. So beside the cluster run two processes that echo messages, the second behind the
+// first, with nothing in between but gRPC's streams. Three more echo as a leader and its followers would, each after a
+// sync: that is what it costs a write that all share one disk and a few processors. All are called in turn, a few dozen
+// calls each, so that what disturbs the machine disturbs them alike; medians are printed.
 package single
 
 import (

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// A fresh cluster counts as idle once each shard is led from where the map wants it, which takes a node two seconds a shard,
-	// and some time after.
+	// A fresh cluster counts as idle once each shard is led from where the map wants it, which takes a node two seconds
+	// a shard, and some time after.
 	settleMax  = 3 * time.Minute
 	settleRest = 5 * time.Second
 )
@@ -92,8 +92,8 @@ func settle(ctx context.Context, c *local.Cluster) (uint64, error) {
 	return terms(settled, c, preferred)
 }
 
-// terms adds up the shards' terms once the status is as wanted: each election makes it one more, at least. On a busy machine some are lost and held
-// while nothing else happens, and cost more than all that is there to prevent them.
+// terms adds up the shards' terms once the status is as wanted: each election makes it one more, at least. On a busy
+// machine some are lost and held while nothing else happens, and cost more than all that is there to prevent them.
 func terms(ctx context.Context, c *local.Cluster, wanted func(*client.Status) bool) (sum uint64, err error) {
 	status, err := c.AwaitStatus(ctx, wanted)
 	if err != nil {

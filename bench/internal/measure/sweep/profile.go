@@ -14,7 +14,8 @@ import (
 	"github.com/ostraka-db/ostraka/bench/internal/local"
 )
 
-// profile begins to profile every node and this process for a while, if that was asked for. The function it returns waits for the end.
+// profile begins to profile every node and this process for a while, if that was asked for. The function it returns
+// waits for the end.
 func profile(ctx context.Context, opts options, c *local.Cluster, name string, length time.Duration) (wait func() error) {
 	if opts.profiles == "" {
 		return func() error { return nil }

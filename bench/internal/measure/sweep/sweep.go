@@ -1,7 +1,8 @@
-// Package sweep measures a cluster of three real processes on this machine, with several builds at several numbers of shards:
-// what they do under load and what processor time that takes, in alternating rounds so that a drifting machine drifts for all
-// alike, what they cost while idle, what watchers cost writes, and how long shards take no writes after a node was killed. It is how the default number of shards was chosen
-// (docs/decisions/0004-default-shards.md), and how a change is measured against the build before it.
+// Package sweep measures a cluster of three real processes on this machine, with several builds at several numbers of
+// shards: what they do under load and what processor time that takes, in alternating rounds so that a drifting machine
+// drifts for all alike, what they cost while idle, what watchers cost writes, and how long shards take no writes after
+// a node was killed. It is how the default number of shards was chosen (docs/decisions/0004-default-shards.md), and how
+// a change is measured against the build before it.
 //
 //	go run ./bench/measure sweep -shards 1,2,4,8,16 -rounds 3
 //	go run ./bench/measure sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -loads writes

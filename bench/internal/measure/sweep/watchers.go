@@ -24,9 +24,10 @@ var crowds = []string{"none", "quiet", "busy"}
 // watchersAtOnce bounds the watches that are begun side by side.
 const watchersAtOnce = 64
 
-// watcherCosts prints what watchers cost writes: none, as many as asked for of keys that nobody writes, and as many of the keys that
-// are written, each of which hears of its key's writes. With one shard all of them are on one node. Each round measures the three one
-// after the other in the same cluster, every other one in reverse. The load comes from another process.
+// watcherCosts prints what watchers cost writes: none, as many as asked for of keys that nobody writes, and as many of
+// the keys that are written, each of which hears of its key's writes. With one shard all of them are on one node. Each
+// round measures the three one after the other in the same cluster, every other one in reverse. The load comes from
+// another process.
 func watcherCosts(ctx context.Context, opts options) error {
 	fmt.Printf("writes per second, p99 in ms, CPU µs per write of the nodes; medians of %d rounds of %s\n\n", opts.rounds, opts.duration)
 	fmt.Printf("| shards, callers | no watchers | %d on idle keys | %d on written keys | events delivered per second | seconds to start them |\n", opts.watchers, opts.watchers)
