@@ -215,3 +215,48 @@ func TestOriginalReturnsAfterItsCopy(t *testing.T) {
 		})
 	}
 }
+
+// A node that listens on a host name and was bootstrapped by its IP must not advertise that IP once it has another.
+func TestNodeFollowsItsListenNameToAnotherAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newVirtualCluster(t, 3)
+		defer c.stop()
+		c.configs[0].Listen = "db:1"
+		resolved := "n1:1"
+		lookup := func(address string) string {
+			if address == "db:1" {
+				return resolved
+			}
+			return address
+		}
+		restartAll := func(change func()) {
+			for _, stop := range c.stops {
+				stop()
+			}
+			change()
+			for i := range c.configs {
+				c.run(i)
+			}
+			synctest.Wait()
+		}
+		restartAll(func() {
+			for i := range c.configs {
+				cfg := &c.configs[i]
+				bind, dial := cfg.Bind, cfg.Dial
+				cfg.Bind = func(address string) (net.Listener, error) { return bind(lookup(address)) }
+				cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+					return dial(ctx, lookup(address))
+				}
+			}
+		})
+		if _, err := c.nodes[1].Bootstrap(t.Context(), &ostrakapb.BootstrapRequest{Nodes: c.specs}); err != nil {
+			t.Fatal(err)
+		}
+		restartAll(func() {
+			host := c.network.Host("moved")
+			resolved, c.configs[0].Dial = "moved:1", host.Dial
+			c.configs[0].Bind = func(address string) (net.Listener, error) { return host.Listen(lookup(address)) }
+		})
+		c.wantUp(t.Context(), 0)
+	})
+}

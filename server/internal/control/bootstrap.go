@@ -270,7 +270,7 @@ func (n *Node) keepPlan(plan *ostrakapb.BootstrapPlan) error {
 		if err := id.Adopt(plan); err != nil {
 			return err
 		}
-		id.Join(n.configured)
+		id.Join(n.configured, n.bound)
 		return nil
 	})
 	if err != nil {

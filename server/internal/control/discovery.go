@@ -24,11 +24,11 @@ func (n *Node) setAddress(bound net.Addr) error {
 		_, port, _ := net.SplitHostPort(bound.String())
 		configured = net.JoinHostPort(host, port)
 	}
-	n.configured = configured
+	n.configured, n.bound = configured, bound.String()
 	// Earlier builds advertised the bound IP. A cluster that was made with it may be unable to resolve the name.
-	if id := n.identity.Load(); id.Joined == nil && configured != bound.String() &&
-		id.PlannedAddress() == bound.String() {
-		if err := n.identity.Update(func(id *identity.Record) error { id.Join(configured); return nil }); err != nil {
+	if id := n.identity.Load(); id.Joined == nil && configured != n.bound && id.PlannedAddress() == n.bound {
+		err := n.identity.Update(func(id *identity.Record) error { id.Join(configured, n.bound); return nil })
+		if err != nil {
 			return err
 		}
 	}
@@ -37,9 +37,9 @@ func (n *Node) setAddress(bound net.Addr) error {
 }
 
 // advertisedAddress is where others reach this node: Advertise if that is given, else the address under which it
-// joined its cluster, for as long as Listen stays what it was then, else Listen.
+// joined its cluster, for as long as that holds, else Listen.
 func (n *Node) advertisedAddress() string {
-	if joined := n.identity.Load().Joined; n.cfg.Advertise == "" && joined != nil && joined.Configured == n.configured {
+	if joined := n.identity.Load().Joined; n.cfg.Advertise == "" && joined.Holds(n.configured, n.bound) {
 		return joined.Address
 	}
 	return n.configured

@@ -71,6 +71,8 @@ type Node struct {
 	bookChanged chan struct{}
 	// configured is Advertise, or else Listen with the port that was bound.
 	configured string
+	// bound is the IP and port that the node listens on; empty before Listening.
+	bound string
 	// membership is set once the node belongs to a cluster and its replicas run.
 	membership atomic.Pointer[membership]
 

@@ -281,7 +281,7 @@ func (n *Node) rejoin(ctx context.Context, req *ostrakapb.RejoinRequest) error {
 			return err
 		}
 		id.Phase, id.Incarnation = identity.Member, life+1
-		id.Join(n.configured)
+		id.Join(n.configured, n.bound)
 		for group, held := range id.Holdings(m) {
 			id.Hold(group, identity.Replica{ID: held.ID, Joining: true})
 		}

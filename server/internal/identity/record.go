@@ -89,6 +89,8 @@ type Replica struct {
 type JoinedAddress struct {
 	Address    string `json:"address"`
 	Configured string `json:"configured"`
+	// Bound means that Address is the IP that the node had bound then. A configured host name may get another.
+	Bound bool `json:"bound,omitempty"`
 }
 
 // PlannedAddress is the node's address in its plan; empty while it is blank.
@@ -102,8 +104,14 @@ func (id *Record) PlannedAddress() string {
 }
 
 // Join records the plan's address as the node's, for as long as it is configured as it is now.
-func (id *Record) Join(configured string) {
-	id.Joined = &JoinedAddress{Address: id.PlannedAddress(), Configured: configured}
+func (id *Record) Join(configured, bound string) {
+	planned := id.PlannedAddress()
+	id.Joined = &JoinedAddress{Address: planned, Configured: configured, Bound: planned == bound}
+}
+
+// Holds reports whether Address is still that of a node with this configured and bound address. j may be nil.
+func (j *JoinedAddress) Holds(configured, bound string) bool {
+	return j != nil && j.Configured == configured && (!j.Bound || j.Address == bound)
 }
 
 // Location is a node's address, and the incarnation in which it listened there.
