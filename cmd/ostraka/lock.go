@@ -116,12 +116,13 @@ func (a *app) runLocked(interrupted context.Context, l lock, ttl, grace time.Dur
 	case result.GuardDied:
 		a.say("ostraka: the command was killed because its lock-guard process died")
 	}
-	switch {
-	case errors.Is(unlocked, client.ErrLeaseLost):
+	switch lost := errors.Is(unlocked, client.ErrLeaseLost); {
+	case lost && !errors.Is(unlocked, context.DeadlineExceeded):
 		a.say("ostraka: the lock was lost while the command ran: %s", oneLine(unlocked))
 		code = cmp.Or(code, exitOutcomeUnknown)
-	case result.Expired:
-		a.say("ostraka: the lock was lost while the command ran: it was not renewed in time (--ttl %s)", ttl)
+	case lost || result.Expired:
+		a.say("ostraka: the lock was lost while the command ran: it was not renewed within --ttl %s, "+
+			"because this process was stopped or the cluster was unreachable", ttl)
 		code = cmp.Or(code, exitOutcomeUnknown)
 	case unlocked != nil:
 		a.say("ostraka: could not release the lock, which expires within %s: %s", ttl, oneLine(unlocked))
