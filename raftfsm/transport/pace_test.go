@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 const testTick = 450 * time.Millisecond
@@ -31,6 +33,7 @@ func TestHeartbeatsLeaveAtTicks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups, ticks = 40, 10
 		m := newMany(t, groups, ticking)
+		seed := testseed.New(t).Uint64()
 		var beating sync.WaitGroup
 		defer beating.Wait()
 		for i, leader := range m.leaders {
@@ -38,9 +41,10 @@ func TestHeartbeatsLeaveAtTicks(t *testing.T) {
 			settleLinks(t, leader, m.followers[i])
 			defer leader.Close()
 			beating.Go(func() {
-				time.Sleep(rand.N(testTick))
+				random := rand.New(rand.NewPCG(seed, uint64(i)))
+				time.Sleep(time.Duration(random.Int64N(int64(testTick))))
 				for last := time.Now(); ; last = time.Now() {
-					time.Sleep(100*time.Millisecond + rand.N(100*time.Millisecond))
+					time.Sleep(100*time.Millisecond + time.Duration(random.Int64N(int64(100*time.Millisecond))))
 					err := leader.heartbeat(m.followers[i], 2)
 					if errors.Is(err, ErrClosed) {
 						return
