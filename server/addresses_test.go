@@ -260,3 +260,20 @@ func TestNodeFollowsItsListenNameToAnotherAddress(t *testing.T) {
 		c.wantUp(t.Context(), 0)
 	})
 }
+
+// The original outbids a copy that still runs. Peers drop the streams that they have with the copy.
+func TestLaterStartDisplacesARunningCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := newClusterWithKey(t, 3, 1)
+		defer c.stop()
+		c.stops[2]()
+		clone := c.addCopy(2)
+		c.run(clone)
+		time.Sleep(10 * time.Second) // virtual
+		c.run(2)
+		c.stops[2]()
+		c.run(2)
+		c.wantUp(ctx, 2)
+		c.wantReadyz(clone, 503, "another process runs as this node, at n3:1")
+	})
+}
