@@ -107,10 +107,19 @@ func watchedKeys(k *keyFlags, args []string, exact bool) (client.KeyRange, error
 	return client.Key(key), nil
 }
 
-// watch prints changes until the limit or a signal. However it ends, it prints the token to resume from.
+// watch prints changes until the limit or a signal. It then prints the token to resume from, unless the cluster
+// has refused that position.
 func (a *app) watch(ctx context.Context, w changes, p changePrinter, limit int) error {
 	a.say("watching from %s", w.Token())
 	behind, err := p.follow(ctx, w, limit)
+	if invalid, ok := errors.AsType[*client.InvalidError](err); ok && invalid.Field == "token" {
+		// Not a usage error: the shard is behind a position that was valid.
+		return hintedError{errors.New(invalid.Message),
+			"read the current values with `ostraka scan`, and watch again without --from"}
+	}
+	if errors.Is(err, client.ErrWrongCluster) {
+		return err
+	}
 	a.say("go on with --from %s", behind)
 	if ctx.Err() != nil {
 		return nil

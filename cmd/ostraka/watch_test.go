@@ -88,6 +88,14 @@ func TestWatchEnds(t *testing.T) {
 	if got := f.ostraka(t, "", nil, "watch"); got.code != exitError {
 		t.Errorf("unsupported: %d, %s", got.code, got.errOut)
 	}
+	// A position that the cluster has refused is not offered again.
+	for _, refusal := range []error{client.ErrWrongCluster, &client.InvalidError{Field: "token", Message: "ahead"}} {
+		f = watchedCluster()
+		f.watchErr = refusal
+		if got := f.ostraka(t, "", nil, "watch"); got.code != exitError || strings.Contains(got.errOut, "go on with") {
+			t.Errorf("%v: %d, %s", refusal, got.code, got.errOut)
+		}
+	}
 	// What a full disk did not take comes again.
 	f = watchedCluster()
 	var said strings.Builder
