@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +35,7 @@ func TestTokensAheadOfTheShardAreRefused(t *testing.T) {
 			break
 		}
 		for i, err := range []error{getErr, ttlErr, scanErr, c.MultiGet(ctx, [][]byte{k}, opts...)[0].Err} {
-			if !errors.Is(err, client.ErrTooOld) {
+			if !errors.Is(err, client.ErrTooOld) || !strings.Contains(err.Error(), "is ahead") {
 				t.Errorf("%s read %d: %v", name, i, err)
 			}
 		}

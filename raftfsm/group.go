@@ -276,17 +276,17 @@ func (r *Read) led() (counts bool, err error) {
 
 // Meets is ErrTooOld unless the state is as new as demanded.
 func (r *Read) Meets(d *Demand) error {
+	tooOld := d.MaxAge > 0 && (!r.aged || r.age > d.MaxAge)
 	switch {
-	case d.MaxAge > 0 && (!r.aged || r.age > d.MaxAge):
-	case d.Seen != (Seen{}) && !r.hasReached(d.Seen):
-	default:
+	case !tooOld && (d.Seen == (Seen{}) || r.hasReached(d.Seen)):
 		return nil
-	}
-	if r.late != nil {
+	case r.late != nil:
 		return r.late
+	case tooOld:
+		return fmt.Errorf("%w: the read requires an age under %s", ErrTooOld, d.MaxAge)
 	}
-	return fmt.Errorf("%w: the read requires an age under %s, version %d and index %d", ErrTooOld,
-		d.MaxAge, d.Seen.Version, d.Seen.Index)
+	return fmt.Errorf("%w: the read's token (version %d, index %d) is ahead of it", ErrTooOld,
+		d.Seen.Version, d.Seen.Index)
 }
 
 // hasReached tells whether the state is at least as new as an answer was. It may have become so since the read began, by a snapshot that was installed: then
@@ -468,7 +468,7 @@ func (r *replica) handOverTo(fit func(voter) bool) error {
 		if err == nil || !l.isLeader() {
 			return nil
 		}
-		failed = errors.Join(failed, err)
+		failed = errors.Join(failed, fmt.Errorf("shard %d to %s: %w", r.group, v.node, err))
 		if errors.Is(err, errUnanswered) { // it would be the same with the next
 			break
 		}

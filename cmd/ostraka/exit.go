@@ -48,7 +48,8 @@ var exits = []struct {
 		"start a node (`ostraka dev` starts a cluster), or check --endpoints (--nodes for bootstrap)"},
 	{client.ErrMemory, exitUnavailable,
 		"nothing was changed: delete keys or raise --max-memory; `ostraka cluster status` shows memory use"},
-	{client.ErrTooOld, exitUnavailable, "raise --max-age, or drop --or-fail to fall back to the leader"},
+	{client.ErrTooOld, exitUnavailable, "raise --max-age, or drop --or-fail to fall back to the leader; " +
+		"an --at-least token that is ahead of the leader names lost writes"},
 	{client.ErrScanLost, exitUnavailable,
 		"the output so far is correct: continue with --after, or read without a snapshot (`export --live`)"},
 	{client.ErrStalledWaiter, exitUnavailable,
