@@ -84,6 +84,9 @@ func (a *app) bench(ctx context.Context, f benchFlags) error {
 		return err
 	}
 	defer cl.Close()
+	if err := a.pinned.check(f.connection, cl.ClusterID()); err != nil {
+		return err
+	}
 	// A --timeout so short that the load fails must not make the clean-up fail too.
 	patient := f.connection
 	patient.timeout = max(patient.timeout, client.DefaultTimeout)

@@ -38,7 +38,7 @@ func (a *app) clockDecisionCommand(name, short, long string, decide func(*client
 	c.flags(cmd, "the answer")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, admin, end, err := c.admin(cmd.Context())
+		ctx, admin, end, err := a.admin(cmd.Context(), c)
 		if err != nil {
 			return err
 		}

@@ -149,7 +149,7 @@ knows only itself. A shard's keys and bytes are as its leader counts them.`,
 	c.flags(cmd, "the response")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, admin, end, err := c.admin(cmd.Context())
+		ctx, admin, end, err := a.admin(cmd.Context(), c)
 		if err != nil {
 			return err
 		}

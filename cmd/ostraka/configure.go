@@ -30,7 +30,7 @@ it. The only setting is eviction, which says what to delete when a node approach
 			return usagef("unknown setting %q: expected eviction", args[0])
 		}
 		policy := client.Eviction(args[1])
-		ctx, admin, end, err := c.admin(cmd.Context())
+		ctx, admin, end, err := a.admin(cmd.Context(), c)
 		if err != nil {
 			return err
 		}

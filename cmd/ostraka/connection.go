@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -66,13 +68,44 @@ func (c *connection) bounded(ctx context.Context) (context.Context, context.Canc
 	return context.WithTimeout(ctx, c.timeout)
 }
 
+// pinnedCluster is the cluster that a repl connected to. Its commands must not reach another one at the same endpoints.
+// The zero value pins nothing.
+type pinnedCluster struct {
+	endpoints []string
+	id        string
+}
+
+func (p pinnedCluster) covers(c connection) bool {
+	return p.id != "" && slices.Equal(c.endpoints, p.endpoints)
+}
+
+// check returns ErrWrongCluster if c reached the cluster id in place of the pinned one.
+func (p pinnedCluster) check(c connection, id string) error {
+	if !p.covers(c) || id == p.id || id == "" { // a node that is not bootstrapped has none
+		return nil
+	}
+	return fmt.Errorf("%w: reached cluster %s, expected %s", client.ErrWrongCluster, id, p.id)
+}
+
 // admin connects for a cluster command. The timeout is for the whole command; end closes the connections.
-func (c *connection) admin(ctx context.Context) (bounded context.Context, admin *client.Admin, end func(), err error) {
-	if admin, err = client.NewAdmin(c.endpoints, c.options()...); err != nil {
+func (a *app) admin(ctx context.Context, c connection) (_ context.Context, _ *client.Admin, end func(), _ error) {
+	admin, err := client.NewAdmin(c.endpoints, c.options()...)
+	if err != nil {
 		return nil, nil, nil, err
 	}
-	bounded, cancel := c.bounded(ctx)
-	return bounded, admin, func() { admin.Close(); cancel() }, nil
+	ctx, cancel := c.bounded(ctx)
+	end = func() { admin.Close(); cancel() }
+	if a.pinned.covers(c) {
+		status, err := admin.Status(ctx)
+		if err == nil {
+			err = a.pinned.check(c, status.ClusterID)
+		}
+		if err != nil {
+			end()
+			return nil, nil, nil, err
+		}
+	}
+	return ctx, admin, end, nil
 }
 
 // call is what a command does with a cluster, once its arguments are understood.
@@ -115,5 +148,8 @@ func (a *app) withCluster(ctx context.Context, c connection, call call) error {
 		return err
 	}
 	defer kv.Close()
+	if err := a.pinned.check(c, kv.ClusterID()); err != nil {
+		return err
+	}
 	return call(ctx, kv)
 }

@@ -10,8 +10,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/ostraka-db/ostraka/client"
 )
 
 const replSyntax = `Commands are case-insensitive. Quotes work as in a shell, $'…' takes escapes such as \n and
@@ -92,7 +90,7 @@ func adaptExamples(cmd *cobra.Command) {
 // run runs a line. quit: it was exit.
 func (r *repl) run(ctx context.Context, line string) (code int, quit bool) {
 	command := &app{in: r.input(), out: r.out, err: r.app.err, progress: r.app.progress, abort: abort{how: func() {}},
-		lookupEnv: r.lookupEnv, connect: r.connect, ctx: ctx}
+		lookupEnv: r.lookupEnv, connect: r.connect, pinned: pinnedCluster{r.base.endpoints, r.kv.ClusterID()}, ctx: ctx}
 	args, err := splitWords(line)
 	if len(args) > 1 && args[0] == "ostraka" { // pasted from a hint or the manual
 		args = args[1:]
@@ -136,20 +134,12 @@ func (r *repl) lookupEnv(name string) (string, bool) {
 	return r.app.lookupEnv(name)
 }
 
-// connect shares the repl's connection with commands that do not ask for another. A new connection to the same
-// endpoints must reach the same cluster.
+// connect shares the repl's connection with commands that do not ask for another.
 func (r *repl) connect(ctx context.Context, c connection) (keyValue, error) {
-	sameEndpoints := slices.Equal(c.endpoints, r.base.endpoints)
-	if sameEndpoints && c.timeout == r.base.timeout {
+	if slices.Equal(c.endpoints, r.base.endpoints) && c.timeout == r.base.timeout {
 		return borrowed{r.kv}, nil
 	}
-	kv, err := r.app.connect(ctx, c)
-	if err == nil && sameEndpoints && kv.ClusterID() != r.kv.ClusterID() {
-		defer kv.Close()
-		return nil, fmt.Errorf("%w: reached cluster %s, expected %s",
-			client.ErrWrongCluster, kv.ClusterID(), r.kv.ClusterID())
-	}
-	return kv, err
+	return r.app.connect(ctx, c)
 }
 
 // borrowed is a connection that outlives the command.

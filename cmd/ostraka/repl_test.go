@@ -66,17 +66,31 @@ func TestReplConnections(t *testing.T) {
 	}
 }
 
-// recreated is a cluster that took the place of another.
-type recreated struct{ *fakeCluster }
+// recreated is a connection to a cluster whose place another has taken.
+type recreated struct{ keyValue }
 
-func (recreated) ClusterID() string { return "new" }
+func (recreated) ClusterID() string { return "gone" }
 
+// Commands that make a connection of their own must notice that it leads to another cluster.
 func TestReplRefusesARecreatedCluster(t *testing.T) {
-	f := newFake()
-	r := &repl{app: &app{connect: f.connect}, kv: recreated{f}}
-	if _, err := r.connect(t.Context(), connection{timeout: time.Second}); !errors.Is(err, client.ErrWrongCluster) ||
-		f.connections != 0 {
-		t.Errorf("%v, %d connections open", err, f.connections)
+	cluster := clienttest.Start(t, clienttest.WithNodes(1))
+	var said strings.Builder
+	r := &repl{
+		app:  &app{err: &said, connect: connect, lookupEnv: func(string) (string, bool) { return "", false }},
+		base: connection{cluster.Endpoints(), client.DefaultTimeout},
+		kv:   recreated{},
+		out:  &lineTracker{Writer: &said},
+	}
+	for _, line := range []string{"get k --timeout 9s", "cluster status", "cluster set eviction lru", "cluster verify",
+		"cluster upgrade", "cluster replace --node n1", "hotkeys", "bench --duration 1ms --keys 1"} {
+		said.Reset()
+		if code, _ := r.run(t.Context(), line); code != exitError || !strings.Contains(said.String(), "wrong cluster") {
+			t.Errorf("%s: exit code %d, %s", line, code, &said)
+		}
+	}
+	r.kv = clusterClient{cluster.Client(t)}
+	if code, _ := r.run(t.Context(), "cluster status"); code != exitDone {
+		t.Errorf("in the repl's own cluster: exit code %d, %s", code, &said)
 	}
 }
 

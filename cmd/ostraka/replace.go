@@ -45,7 +45,7 @@ The node does not have to be running. Follow the progress with "ostraka cluster 
 			}
 			ids[i] = uint32(s)
 		}
-		ctx, admin, end, err := c.admin(cmd.Context())
+		ctx, admin, end, err := a.admin(cmd.Context(), c)
 		if err != nil {
 			return err
 		}

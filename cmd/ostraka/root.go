@@ -20,6 +20,8 @@ type app struct {
 	progress bool
 	// connect reaches a cluster.
 	connect func(ctx context.Context, c connection) (keyValue, error)
+	// pinned is set for the commands of a repl.
+	pinned pinnedCluster
 	// adoptLogger sends the logs of libraries, which are global, to a command's logger; nil: leave them alone.
 	adoptLogger func(*slog.Logger)
 	abort       abort

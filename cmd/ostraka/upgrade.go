@@ -26,7 +26,7 @@ changes.`,
 	c.flags(cmd, "the response")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, admin, end, err := c.admin(cmd.Context())
+		ctx, admin, end, err := a.admin(cmd.Context(), c)
 		if err != nil {
 			return err
 		}

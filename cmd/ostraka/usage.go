@@ -66,7 +66,7 @@ Reads are estimated by sampling one in 64.`,
 
 // withUsage asks the cluster how it is used.
 func (a *app) withUsage(ctx context.Context, c connection, slots bool, keys int, show func(*client.Usage) error) error {
-	ctx, admin, end, err := c.admin(ctx)
+	ctx, admin, end, err := a.admin(ctx, c)
 	if err != nil {
 		return err
 	}

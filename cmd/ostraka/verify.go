@@ -43,11 +43,11 @@ Exits with 0 if all replicas are equal, 1 if some differ, and 5 if none differ b
 	cmd.Flags().UintSliceVar(&shards, "shard", nil, "compare only this shard; repeatable")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		admin, err := client.NewAdmin(c.endpoints, c.options()...)
+		_, admin, end, err := a.admin(cmd.Context(), c) // the timeout is for each request
 		if err != nil {
 			return err
 		}
-		defer admin.Close()
+		defer end()
 		return a.verify(cmd.Context(), admin, shards, asJSON)
 	}
 	return cmd
