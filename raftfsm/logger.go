@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/ostraka-db/ostraka/raftfsm/transport"
 )
 
 // raftLogger hands raft's messages to slog.
@@ -80,17 +82,22 @@ func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 }
 
 func severity(level hclog.Level, msg string, args []any) slog.Level {
+	causedBy := func(cause error) bool {
+		return slices.ContainsFunc(args, func(arg any) bool {
+			err, _ := arg.(error)
+			return errors.Is(err, cause)
+		})
+	}
+	if causedBy(transport.ErrLinkDown) { // the transport has logged that once
+		return slog.LevelDebug
+	}
 	if lowered, ok := severities[msg]; ok {
 		return lowered
 	}
 	// A missing entry is how a leader finds that a follower needs a snapshot, and a follower that it is behind. Where
 	// raft can't go on without the entry it also panics, or fails to start.
-	missing := slices.ContainsFunc(args, func(arg any) bool {
-		err, _ := arg.(error)
-		return errors.Is(err, raft.ErrLogNotFound)
-	})
 	switch {
-	case missing, level < hclog.Info:
+	case causedBy(raft.ErrLogNotFound), level < hclog.Info:
 		return slog.LevelDebug
 	case level == hclog.Info:
 		return slog.LevelInfo

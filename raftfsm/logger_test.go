@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 type lockedBuilder struct {
@@ -40,6 +41,7 @@ func TestRoutineEventsLogNoAlarm(t *testing.T) {
 				t.Fatal("no snapshot")
 			}
 		}
+		time.Sleep(30 * time.Second) // the leader tries to send its snapshot meanwhile
 		away.restart()
 		c.converged(1)
 		logged.mu.Lock()

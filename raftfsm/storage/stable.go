@@ -79,7 +79,8 @@ func openStable(n *Node, who identity) (*Stable, error) {
 		if !behind {
 			continue
 		}
-		n.cfg.Logger.Warn("a record's second copy was out of date and was rewritten", "record", name, "replica", who.String(), "file", n.copies[1].name())
+		n.cfg.Logger.Info("a record's second copy was out of date and was rewritten",
+			"record", name, "replica", who.String(), "file", n.copies[1].name())
 		if err := s.put(name, r); err != nil {
 			return nil, err
 		}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
@@ -303,6 +305,9 @@ func (f *Facade) InstallSnapshot(_ raft.ServerID, target raft.ServerAddress, arg
 	f.endAhead(to) // an append behind it would overtake it
 	own := f.gate.Appended()
 	answer, err := f.upload(f.ctx, to.peer.node, ostrakapb.RaftClient.InstallSnapshot, f.envelope(to.replica, args), args.Size, data, f.t.installTimeout(args.Size))
+	if status.Code(err) == codes.Unavailable {
+		return fmt.Errorf("%w: %w", ErrLinkDown, err)
+	}
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -108,7 +109,8 @@ func (l *link) run() {
 		}
 		l.set(nil, err)
 		if l.t.ctx.Err() == nil {
-			l.t.cfg.Logger.Log(l.t.ctx, downLevel(time.Since(began)), "link down", "peer", l.peer.node, "error", err)
+			level := downLevel(time.Since(began), err)
+			l.t.cfg.Logger.Log(l.t.ctx, level, "link down", "peer", l.peer.node, "error", err)
 		}
 		if time.Since(began) > pauses.MaxDelay+l.t.cfg.DialTimeout { // it had been up for a while
 			pause = pauses.BaseDelay
@@ -119,12 +121,16 @@ func (l *link) run() {
 	}
 }
 
-// downLevel makes a link that was up worth a warning, and the attempts to raise it again only a debug line each.
-func downLevel(lasted time.Duration) slog.Level {
-	if lasted > time.Second {
-		return slog.LevelWarn
+// downLevel makes the loss of a link that was up a warning, unless the peer shut down in order. Each attempt to
+// raise it again is only a debug line.
+func downLevel(lasted time.Duration, cause error) slog.Level {
+	switch {
+	case lasted <= time.Second:
+		return slog.LevelDebug
+	case strings.HasSuffix(cause.Error(), ErrClosed.Error()): // the status with which the peer's Exchange ended
+		return slog.LevelInfo
 	}
-	return slog.LevelDebug
+	return slog.LevelWarn
 }
 
 // wait returns at a token, or after a pause unless that is 0; false once the Transport is closed.

@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	// ErrClosed: the Transport or the Facade was closed.
+	// ErrClosed: the Transport or the Facade was closed. Its text must stay: peers recognize a shutdown by it.
 	ErrClosed = errors.New("transport: closed")
 	// ErrTimeout: the deadline passed. Whether the peer took the request is not known.
 	ErrTimeout = errors.New("transport: request timed out")
