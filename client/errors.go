@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -302,15 +304,15 @@ func understandDetail(d *ostrakapb.ErrorDetail, write bool) failure {
 	row, known := reasons[d.GetReason()]
 	switch {
 	case write && row.remedy != newWriteID && outcomeUnknown(d, known):
-		return failure{err: fmt.Errorf("%w: %s", ErrOutcomeUnknown, explanation(d)), remedy: giveUp, detail: d}
+		return failure{err: explained(ErrOutcomeUnknown, d), remedy: giveUp, detail: d}
 	case !known, !write && row.err == ErrOutcomeUnknown:
 		// A reason of a newer server, or a read that met a lost leadership: nothing was changed, so another
 		// attempt is safe, and bounded by the deadline.
-		return failure{err: fmt.Errorf("%w: %s", ErrUnavailable, explanation(d)), remedy: goElsewhere, detail: d}
+		return failure{err: explained(ErrUnavailable, d), remedy: goElsewhere, detail: d}
 	case row.build != nil:
 		return failure{err: row.build(d), remedy: row.remedy, detail: d}
 	}
-	return failure{err: fmt.Errorf("%w: %s", row.err, explanation(d)), remedy: row.remedy, detail: d}
+	return failure{err: explained(row.err, d), remedy: row.remedy, detail: d}
 }
 
 // outcomeUnknown takes the server's word; where it gives none, only a known reason other than
@@ -326,11 +328,13 @@ func outcomeUnknown(d *ostrakapb.ErrorDetail, reasonKnown bool) bool {
 	}
 }
 
-func explanation(d *ostrakapb.ErrorDetail) string {
-	if d.GetMessage() != "" {
-		return d.GetMessage()
+// explained wraps kind with the server's message, less a beginning that only repeats kind.
+func explained(kind error, d *ostrakapb.ErrorDetail) error {
+	message := cmp.Or(d.GetMessage(), d.GetReason().String())
+	if first, rest, ok := strings.Cut(message, ": "); ok && strings.HasSuffix(kind.Error(), first) {
+		message = rest
 	}
-	return d.GetReason().String()
+	return fmt.Errorf("%w: %s", kind, message)
 }
 
 // understandTransport explains an error without a detail: it was made by gRPC on either side.

@@ -150,3 +150,15 @@ func TestTheCauseOfAContextIsNotTheCalls(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorStatesItsCauseOnce(t *testing.T) {
+	for message, want := range map[string]string{
+		"already belongs to a cluster: n1 is in c": "node already belongs to a cluster: n1 is in c",
+		"n1: holds data": "node already belongs to a cluster: n1: holds data",
+	} {
+		d := &ostrakapb.ErrorDetail{Reason: ostrakapb.Reason_REASON_ALREADY_MEMBER, Message: message}
+		if err := understandDetail(d, false).err; err.Error() != want || !errors.Is(err, ErrAlreadyMember) {
+			t.Errorf("got %q, want %q", err, want)
+		}
+	}
+}

@@ -187,7 +187,7 @@ func (w *writeID) judge(f *failure) {
 			w.with.renew(w.session, f.detail.GetShardTimeMs())
 		}
 		if w.maybeDone {
-			f.err, f.remedy = fmt.Errorf("%w: %s", ErrOutcomeUnknown, explanation(f.detail)), giveUp
+			f.err, f.remedy = explained(ErrOutcomeUnknown, f.detail), giveUp
 			return
 		}
 		w.drop()

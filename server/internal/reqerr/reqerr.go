@@ -87,7 +87,13 @@ type ShardError struct {
 // AtShard returns a *ShardError.
 func AtShard(id shard.ID, err error) error { return &ShardError{Shard: id, Err: err} }
 
-func (e *ShardError) Error() string { return fmt.Sprintf("shard %d: %v", e.Shard, e.Err) }
+func (e *ShardError) Error() string {
+	if cause, ok := e.Err.(*raftfsm.NotLeaderError); ok && cause.Group == e.Shard { // it names the shard itself
+		return cause.Error()
+	}
+	return fmt.Sprintf("shard %d: %v", e.Shard, e.Err)
+}
+
 func (e *ShardError) Unwrap() error { return e.Err }
 
 // Overdue returns raftfsm.ErrDeadline, which means "not done", if ctx has ended.
