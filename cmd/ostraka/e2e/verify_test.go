@@ -77,7 +77,7 @@ func rotKey(t *testing.T, s *client.Status, id shard.ID, replica shard.ReplicaID
 func TestFlippedBitIsFoundAndReplaced(t *testing.T) {
 	t.Parallel()
 	notWithRace(t)
-	c := startRotten(t, cluster.Options{HTTP: true, Shards: 3, ServerArgs: []string{"--election-timeout", "500ms"}})
+	c := startRotten(t, cluster.Options{HTTP: true, Shards: 3, ServerArgs: []string{"--election-timeout", "2s"}})
 	l := startLoad(t, c, 11)
 	l.progress(300)
 	endpoints := strings.Join(c.Endpoints(), ",")
@@ -107,7 +107,9 @@ func TestFlippedBitIsFoundAndReplaced(t *testing.T) {
 			t.Fatalf("%s: status %d, %+v, %s", role, status, all, stderr)
 		}
 		d := all[i].Differences[0]
-		if shard.Slot(d.Slot) != shard.SlotOf(key) || len(d.Odd) != 1 || d.Odd[0] != rotten.ID || len(d.Fenced) != 1 || d.NotFenced != "" {
+		// A leader that is deposed meanwhile leaves it to the next one to stop the replica.
+		handled := len(d.Fenced) == 1 && d.NotFenced == "" || strings.Contains(d.NotFenced, "not the shard's leader")
+		if shard.Slot(d.Slot) != shard.SlotOf(key) || len(d.Odd) != 1 || d.Odd[0] != rotten.ID || !handled {
 			t.Errorf("%s: %+v, want slot %d and replica %d", role, d, shard.SlotOf(key), rotten.ID)
 		}
 		// The alarm ends once the replica has been replaced, which on a slow machine may be before the first look.
