@@ -88,7 +88,8 @@ func severity(level hclog.Level, msg string, args []any) slog.Level {
 			return errors.Is(err, cause)
 		})
 	}
-	if causedBy(transport.ErrLinkDown) { // the transport has logged that once
+	// The transport logs a lost link once. A change of leader breaks off a snapshot transfer, at both ends.
+	if causedBy(transport.ErrLinkDown) || causedBy(transport.ErrDeposed) || causedBy(context.Canceled) {
 		return slog.LevelDebug
 	}
 	if lowered, ok := severities[msg]; ok {

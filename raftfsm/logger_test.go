@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -8,6 +9,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/ostraka-db/ostraka/raftfsm/transport"
 )
 
 type lockedBuilder struct {
@@ -55,4 +60,17 @@ func TestRoutineEventsLogNoAlarm(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSeverityOfABrokenTransfer(t *testing.T) {
+	for cause, want := range map[error]slog.Level{
+		transport.ErrDeposed: slog.LevelDebug,
+		context.Canceled:     slog.LevelDebug,
+		transport.ErrStalled: slog.LevelWarn,
+	} {
+		args := []any{"error", fmt.Errorf("sending: %w", cause)}
+		if got := severity(hclog.Error, "failed to install snapshot", args); got != want {
+			t.Errorf("%v: %s, want %s", cause, got, want)
+		}
+	}
 }

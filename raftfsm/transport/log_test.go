@@ -1,11 +1,15 @@
 package transport
 
 import (
+	"errors"
+	"io"
 	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
 // lines passes on what a log handler writes.
@@ -39,4 +43,33 @@ func TestLinkDownWarnsOnlyOfAFailure(t *testing.T) {
 			}
 		})
 	}
+}
+
+// endedStream is a client's end of a stream that the peer has ended. Send is the first to notice.
+type endedStream struct{ sent chan struct{} }
+
+func (s endedStream) Send(*ostrakapb.Frame) error {
+	close(s.sent)
+	return io.EOF
+}
+
+func (s endedStream) Recv() (*ostrakapb.Frame, error) {
+	<-s.sent
+	time.Sleep(time.Millisecond)
+	return nil, ErrReplaced
+}
+
+func TestPipeEndsWithThePeersReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n1 := newNetwork(t).node("n1")
+		peer, err := n1.peer("n2")
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := newDialed(newPipe(n1.Transport, peer, endedStream{make(chan struct{})}, newLastHeard(), true))
+		d.pipe.outbox.ping()
+		if err := d.pipe.run(nil); !errors.Is(err, ErrReplaced) {
+			t.Errorf("the pipe ended with %v", err)
+		}
+	})
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -111,7 +112,8 @@ func (p *pipe) fail(err error) {
 // receiver may still stand in a gRPC call; Transport.Close waits for them.
 func (p *pipe) run(hs *ostrakapb.Handshake) error {
 	started := p.t.start(func() {
-		if err := p.outbox.run(p.done, p.send); err != nil {
+		// A client's Send reports only io.EOF once the stream has ended. Recv has the reason.
+		if err := p.outbox.run(p.done, p.send); err != nil && (!p.dialing || !errors.Is(err, io.EOF)) {
 			p.fail(err)
 		}
 	}) && p.t.start(p.receive) && (p.dialing || p.t.start(p.gather))

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
@@ -267,6 +269,8 @@ func (r *snapshotReader) next() ([]byte, error) {
 		chunk, err := r.recv()
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
+		} else if status.Code(err) == codes.Canceled { // the sender gave up, and knows why
+			err = context.Canceled
 		}
 		data := chunk.GetData()
 		switch {
