@@ -165,6 +165,9 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 	address string) error {
 	if id == n.NodeID() || n.transport.Stats()[id].Connected {
 		n.blanks.answers(id)
+		if known, _ := n.book.address(id); known == address { // it was seen blank before it was readmitted
+			return nil
+		}
 		return errStillHere
 	}
 	// A connection may be down for a moment. A node that answers at its address with its data is not lost.

@@ -322,6 +322,23 @@ func TestOldBuildsAreNotTakenBack(t *testing.T) {
 	})
 }
 
+// A node may have been seen blank just before its readmission. Only one at another address is a namesake.
+func TestOutdatedSightingIsNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, _ := startMembers(t)
+		soon(t, "all vote", func() bool { return allVote(nodes) })
+		lead := metaLeader(t, nodes)
+		other := nodes[(slices.Index(nodes, lead)+1)%len(nodes)]
+		part := lead.node.membership.Load()
+		for address, want := range map[string]error{other.spec.GetAddress(): nil, "elsewhere:7400": errStillHere} {
+			err := lead.node.readmit(t.Context(), part, part.host.Meta(), other.node.NodeID(), address)
+			if !errors.Is(err, want) {
+				t.Errorf("at %s: %v, want %v", address, err, want)
+			}
+		}
+	})
+}
+
 // TestReportsAreChecked: whoever reaches the port can report a replica as lost; its node is asked whether it is.
 func TestReportsAreChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
