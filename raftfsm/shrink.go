@@ -53,8 +53,10 @@ func (s *scheduler) shrink() {
 
 // shrink replaces both kept snapshots, so that one is still there to fall back on, and drops the log before them.
 func (l *life) shrink() (done bool) {
-	if !l.snapshot() || !l.snapshot() {
-		return false
+	for range 2 {
+		if !l.snapshot() {
+			return false
+		}
 	}
 	if err := l.stores.Log.Shrink(); err != nil {
 		l.replica.log.Error("log compaction failed", "error", err)
