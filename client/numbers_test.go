@@ -25,7 +25,7 @@ func TestNumbersOutOfRangeAreRefused(t *testing.T) {
 		check("Atomic", ttl, err)
 		check("MultiSet", ttl, c.MultiSet(ctx, []SetItem{{Key: k, TTL: ttl}})[0])
 	}
-	for i, opt := range []ScanOption{PageSize(0), PageSize(1<<32 + 1)} {
+	for i, opt := range []ScanOption{PageSize(0), PageSize(-1)} {
 		var err error
 		for _, err = range c.Scan(ctx, All(), opt) {
 			break

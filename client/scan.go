@@ -105,7 +105,7 @@ func (c *Client) Scan(ctx context.Context, keys KeyRange, opts ...ScanOption) it
 		opt.scan(&o)
 	}
 	return func(yield func(Item, error) bool) {
-		if err := checkRange("page size", o.pageSize, 1, math.MaxUint32); err != nil {
+		if err := checkRange("page size", o.pageSize, 1, math.MaxInt); err != nil {
 			yield(Item{}, err)
 			return
 		}
@@ -241,7 +241,7 @@ func (s *scan) fill(ctx context.Context, h *head) error {
 }
 
 func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, error) {
-	size := s.options.pageSize
+	size := min(s.options.pageSize, math.MaxInt32) // an upper bound, which nodes lower further
 	if s.options.limit > 0 {
 		size = min(size, s.left)
 	}
