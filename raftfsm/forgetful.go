@@ -55,6 +55,16 @@ func refuseForgetfulAlone(stores *storage.Replica, id shard.ReplicaID) error {
 	return nil
 }
 
+// Distrust withholds the votes of this node's shard replicas until they have caught up with a leader, because entries
+// may have been acknowledged under their ids that they lack. It skips shards that can't elect a leader without them.
+func (h *Host) Distrust() {
+	for _, g := range h.Groups() {
+		if l, _, err := g.life(); err == nil && len(l.currentVoters()) >= 3 {
+			l.stores.Distrust()
+		}
+	}
+}
+
 // remember lets a forgetful replica vote once it has caught up.
 func (l *life) remember(ctx context.Context, c Cluster) error {
 	if !l.stores.Log.Forgetful() {
@@ -82,6 +92,7 @@ func (l *life) remember(ctx context.Context, c Cluster) error {
 	if err := l.stores.Trust(); err != nil {
 		return err
 	}
-	l.replica.log.Info("the replica has caught up after an unclean shutdown and votes again", "term", l.recall.term, "index", l.recall.last)
+	l.replica.log.Info("the replica has caught up and votes again", "term", l.recall.term, "index", l.recall.last)
+	l.recall = recall{}
 	return nil
 }

@@ -182,3 +182,21 @@ func TestForgetfulUnderFaults(t *testing.T) {
 		})
 	}
 }
+
+// With the leader gone, the third replica can't be elected until the leader returns.
+func TestDistrustedReplicaHasNoVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemberTestWith(t, 3, 3, nil, func(*testNode) {})
+		c.mustSet("before")
+		lead := c.leader()
+		distrusted := c.others(lead)[0]
+		lead.kill()
+		distrusted.host.Distrust()
+		time.Sleep(time.Minute)
+		if l := c.lead(); l != nil {
+			t.Errorf("%s was elected", l.id)
+		}
+		c.restart(lead)
+		c.eventually("it has caught up", func() bool { return !distrusted.forgetful() })
+	})
+}

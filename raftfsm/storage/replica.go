@@ -54,6 +54,9 @@ func (n *Node) openReplica(who identity) (*Replica, error) {
 	return &Replica{Log: log, Stable: stable, Snapshots: snapshots, node: n, who: who}, nil
 }
 
+// Distrust makes the log forgetful until Trust is called or it is closed.
+func (r *Replica) Distrust() { r.Log.forgetful.Store(true) }
+
 // Trust ends it that the log is forgetful, durably, and with all that it holds by then: whoever calls it knows that nothing is missing
 // any more, or answers for that.
 func (r *Replica) Trust() error {

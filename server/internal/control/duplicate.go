@@ -18,7 +18,8 @@ import (
 //   - If the original was down then, the copy is a node that has moved, and the cluster follows it. Peers refuse the
 //     original when it returns, as long as they know of a later start elsewhere.
 //   - The original learns that from them. It waits while the copy runs, and then raises its incarnation above the
-//     copy's, which makes it the node again.
+//     copy's, which makes it the node again. The copy may have acknowledged writes, so the original's shard replicas
+//     don't vote until they have caught up.
 
 var (
 	errDuplicate  = errors.New("another process runs as this node")
@@ -95,6 +96,9 @@ func (n *Node) reclaimIdentity() {
 			return
 		}
 	}
+	if host := n.Host(); host != nil {
+		host.Distrust()
+	}
 	err := n.identity.Update(func(id *identity.Record) error { id.Incarnation = rival.Incarnation + 1; return nil })
 	if err != nil {
 		n.cfg.Logger.Error("cannot save the node's incarnation", "error", err)
@@ -102,9 +106,8 @@ func (n *Node) reclaimIdentity() {
 	}
 	n.book.setSelf(self, n.Incarnation())
 	n.duplicate.Store(nil)
-	n.cfg.Logger.Warn("a second process ran with a copy of this node's data directory; rejoining the cluster. If it "+
-		"acknowledged writes that are missing here, rebuild this node's replicas: "+
-		"ostraka cluster replace --node "+string(n.cfg.ID),
+	n.cfg.Logger.Warn("a second process ran with a copy of this node's data directory; rejoining the cluster. "+
+		"To be safe, rebuild this node's replicas: ostraka cluster replace --node "+string(n.cfg.ID),
 		"its_address", rival.Address, "its_incarnation", rival.Incarnation)
 	n.greetAll()
 }
