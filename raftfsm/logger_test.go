@@ -62,6 +62,32 @@ func TestRoutineEventsLogNoAlarm(t *testing.T) {
 	})
 }
 
+// A replica's own snapshot may be overtaken by one that its leader installs.
+func TestSupersededSnapshotLogsNoAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logged lockedBuilder
+		c := newTestCluster(t, 1, 1, 1, func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) })
+		lead := c.leader(1)
+		lead.mustSet(1, "k", "v")
+		l := lead.group(1).replica.current.Load()
+		newer, err := l.stores.Snapshots.Create(1, 1000, 1000, l.raft.GetConfiguration().Configuration(), 1, nil)
+		if err == nil {
+			err = newer.Close()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if l.snapshot() {
+			t.Fatal("an older snapshot was kept")
+		}
+		logged.mu.Lock()
+		defer logged.mu.Unlock()
+		if strings.Contains(logged.text.String(), "level=ERROR") {
+			t.Error(&logged.text)
+		}
+	})
+}
+
 func TestSeverityOfABrokenTransfer(t *testing.T) {
 	for cause, want := range map[error]slog.Level{
 		transport.ErrDeposed: slog.LevelDebug,

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -225,13 +227,17 @@ func (l *life) snapshot() (ok bool) {
 		l.replica.reread.Store(false)
 	case errors.Is(err, raft.ErrNothingNewToSnapshot):
 	default:
-		if l.ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) {
+		if l.ctx.Err() == nil && !errors.Is(err, raft.ErrRaftShutdown) && !superseded(err) {
 			l.replica.log.Error("snapshot failed; the log is kept", "error", err)
 		}
 		return false
 	}
 	return true
 }
+
+// superseded reports whether a snapshot was dropped because the leader installed a newer one meanwhile. raft passes on
+// only the text of the cause.
+func superseded(err error) bool { return strings.Contains(err.Error(), storage.ErrSnapshotOld.Error()) }
 
 // identicalInstallsMax is how often one snapshot may be installed in a row with nothing applied in between.
 const identicalInstallsMax = 3
