@@ -44,6 +44,7 @@ var exits = []struct {
 	{client.ErrConditionNotMet, exitConditionUnmet, ""},
 	{client.ErrNotFound, exitNotFound, ""},
 	{client.ErrNotBootstrapped, exitUnavailable, "`ostraka cluster bootstrap --help` has examples"},
+	{client.ErrOverloaded, exitUnavailable, "nothing was changed, trying again is safe once there is less load"},
 	{client.ErrNoEndpoint, exitUnavailable,
 		"start a node (`ostraka dev` starts a cluster), or check --endpoints (--nodes for bootstrap)"},
 	{client.ErrMemory, exitUnavailable,

@@ -85,3 +85,11 @@ func TestInterruptedIsNotUnavailable(t *testing.T) {
 		t.Errorf("code %d, %s", code, &errOut)
 	}
 }
+
+// A node that refuses a client at its connection limit is running.
+func TestFullNodeIsNotCalledMissing(t *testing.T) {
+	code, next := exitOf(fmt.Errorf("%w: %w", client.ErrNoEndpoint, &client.OverloadedError{}))
+	if code != exitUnavailable || strings.Contains(next, "start a node") {
+		t.Errorf("exit code %d, hint %q", code, next)
+	}
+}
