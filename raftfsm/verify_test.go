@@ -190,7 +190,7 @@ func TestVerifyFindsTheOddOne(t *testing.T) {
 				slot := odd.spoil("key7", "w")
 				found := differencesOf(c.verifyAll())
 				if len(found) != 1 || found[0].Slot != slot || len(found[0].Odd) != 1 || found[0].Odd[0].Replica != id || found[0].NotFenced != nil ||
-					!strings.Contains(found[0].String(), fmt.Sprintf("slot %d differs: replica %d on %s is odd and was stopped", slot, id, odd.id)) {
+					!strings.Contains(found[0].String(), fmt.Sprintf("slot %d differs: replica %d on %s has diverged and was stopped", slot, id, odd.id)) {
 					t.Fatalf("%+v", found)
 				}
 				if !slices.Equal(c.fenced, []shard.ReplicaID{id}) {
