@@ -27,6 +27,8 @@ func TestKnownBadBuilds(t *testing.T) {
 		"sync":            "TestPowerCuts",
 		"snapshot-sync":   "TestPowerCuts",
 		"retry-table":     "TestWritesAreDoneOnce",
+		"downtime":        "TestDowntimeCountsAgainstTTLs",
+		"one-clock":       "TestOneWrongClockExpiresNothing",
 		"age":             "TestStaleReadsKeepTheirWord",
 		"promise":         "TestLeaseReadsAreLinearizable",
 		"lease":           "TestLeaseReadsAreLinearizable",

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -56,6 +57,9 @@ func majorityTime(samples []clockSample, quorum int, at time.Duration) wallTime 
 	}
 	slices.Sort(lower)
 	slices.Sort(upper)
+	if knownbad.OneClock {
+		return wallTime{earliest: slices.Max(lower), latest: slices.Max(upper)}
+	}
 	return wallTime{earliest: lower[len(lower)-quorum], latest: upper[quorum-1]}
 }
 
@@ -70,6 +74,9 @@ func (t shardTime) gap(w wallTime) store.Time { return w.earliest - t.offset - t
 // stepped closes the gap. The step goes by the earliest bound and the new offset by the latest, so that neither this
 // step nor the next can be too long.
 func (t shardTime) stepped(w wallTime) shardTime {
+	if knownbad.Downtime {
+		return t.rebased(w)
+	}
 	gap := t.gap(w)
 	t.now += max(gap, 0)
 	if gap >= 0 && !w.agrees() {

@@ -35,6 +35,8 @@ var (
 	ApplyOrder     = on("apply-order")
 	SnapshotKey    = on("snapshot-key")
 	RetryTable     = on("retry-table")
+	Downtime       = on("downtime")
+	OneClock       = on("one-clock")
 	MemoryBit      = on("memory-bit")
 )
 

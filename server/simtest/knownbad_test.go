@@ -24,6 +24,7 @@ var badBuilds = []struct{ name, faults string }{
 	{"apply-order", "kill-one"},
 	{"snapshot-key", "kill-one,kill-all"},
 	{"retry-table", "kill-leader,loss,isolate-leader"},
+	{"downtime", "kill-all"},
 }
 
 // TestKnownBadBuilds is make sim-selftest: simulations that pass such a build are worth nothing.

@@ -16,6 +16,7 @@ import (
 func sampleEntries() []Entry {
 	return []Entry{
 		{Kind: KindTick, Time: 1700000000000},
+		{Kind: KindClock, Time: 5, Offset: -3},
 		{Kind: KindReap, Time: 5, Slot: 16383, Cutoff: 4, Limit: 256},
 		{Kind: KindOwn, Time: 1, Ranges: []shard.Range{{From: 0, To: 5461}, {From: 16000, To: 16384}}},
 		{Kind: KindOps, Time: 7, Ops: []SessionOp{
@@ -129,9 +130,10 @@ func TestEntrySessions(t *testing.T) {
 // The bytes of formats stand in logs: they may be read for ever, so they are pinned here.
 func TestEntryGolden(t *testing.T) {
 	golden := map[Kind]string{
-		KindTick: "930103cf0000018bcfe56800",
-		KindReap: "96010405cd3fff04cd0100",
-		KindOwn:  "940102019292" + "00cd1555" + "92cd3e80cd4000",
+		KindTick:  "930103cf0000018bcfe56800",
+		KindClock: "94040505fd",
+		KindReap:  "96010405cd3fff04cd0100",
+		KindOwn:   "940102019292" + "00cd1555" + "92cd3e80cd4000",
 	}
 	encoder := new(Encoder)
 	for _, ent := range sampleEntries() {
@@ -193,6 +195,7 @@ func TestDecodeEntryRefuses(t *testing.T) {
 		"nothing":                 nil,
 		"not an array":            {0x01},
 		"a later format":          {0x95, 0x04, 0x01, 0x01, 0x90, 0x90},
+		"a clock of format 1":     {0x94, 0x01, 0x05, 0x01, 0x00},
 		"a tick of format 2":      {0x93, 0x02, 0x03, 0x01},
 		"a tick of format 3":      {0x93, 0x03, 0x03, 0x01},
 		"a batch in a batch":      {0x95, 0x03, 0x01, 0x01, 0x90, 0x91, 0x94, 0, 0, 0, 0x95, 13, 0x90, 0x91, 0x95, 13, 0x90, 0x90, 0x90, 0, 0x90, 0},

@@ -340,6 +340,8 @@ func FuzzReadSnapshot(f *testing.F) {
 	write(store.Op{Kind: store.OpIncrement, Key: []byte("k"), Delta: 1}, Session{ClientID: [16]byte{1}, Born: 8, Request: 4, Lowest: 2})
 	write(store.Op{Kind: store.OpTouch, Key: []byte("k")}, Session{ClientID: [16]byte{2}, Born: 9, Request: 1})
 	seed()
+	m.offset.Store(new(store.Time(-3)))
+	seed()
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m := New(1, 0)
 		err := error(nil)
