@@ -21,9 +21,10 @@ const (
 func account(tag string, i int) []byte { return fmt.Appendf(nil, "{%s}%02d", tag, i) }
 
 // transfer moves money between the accounts of a tag until ctx ends.
-func transfer(ctx context.Context, t *testing.T, c *client.Client, tag string) {
+func transfer(ctx context.Context, t *testing.T, c *client.Client, tag string, seed uint64) {
+	random := rand.New(rand.NewPCG(seed, 0))
 	for ctx.Err() == nil {
-		from, to, sum := rand.IntN(accounts), rand.IntN(accounts), rand.Int64N(worth)
+		from, to, sum := random.IntN(accounts), random.IntN(accounts), random.Int64N(worth)
 		_, err := c.Atomic(ctx, client.Batch{Then: []client.Op{client.Increment(account(tag, from), -sum), client.Increment(account(tag, to), sum)}})
 		if err != nil && ctx.Err() == nil {
 			t.Error(err)
@@ -66,7 +67,7 @@ func TestConsistentScanSeesOneMoment(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var writers sync.WaitGroup
 	for i := range 4 {
-		writers.Go(func() { transfer(ctx, t, c, tags[i%len(tags)]) })
+		writers.Go(func() { transfer(ctx, t, c, tags[i%len(tags)], uint64(i)) })
 	}
 	defer writers.Wait()
 	defer cancel()
