@@ -22,7 +22,7 @@ var (
 	// ErrWouldWait: a read that demands AtOnce would have to wait.
 	ErrWouldWait = errors.New("the read would have to wait")
 	// ErrOverloaded: more is asked of the group than it can do. An *OverloadedError says when to come back.
-	ErrOverloaded = errors.New("the shard is overloaded")
+	ErrOverloaded = errors.New("too busy")
 	// ErrNoSpace: there is no room for the log on the leader's disk, or on those of so many followers that nothing could be committed.
 	ErrNoSpace = errors.New("no space left for the log")
 	// ErrDeadline: the caller's deadline passed before the work was handed to the log.
