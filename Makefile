@@ -35,7 +35,7 @@ test: ## run all tests, including those with real processes
 	$(GOTEST) -timeout 20m ./...
 
 test-quick: ## run the short tests, without end-to-end, simulation and benchmark tools; for use between commits
-	$(GOTEST) -short $$(go list ./... | grep -vE '/(e2e$$|simtest$$|bench/)')
+	$(GOTEST) -short -p 4 $$(go list ./... | grep -vE '/(e2e$$|simtest$$|bench/)') # some packages mostly wait
 
 ROUNDS ?= 10
 test-long: ## run the randomized tests with fresh seeds, ROUNDS (10) times
