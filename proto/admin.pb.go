@@ -1985,11 +1985,15 @@ func (x *MapReplica) GetVoter() bool {
 }
 
 type MapShard struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Ranges        []*SlotRange           `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Replicas      []*MapReplica          `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Preferred     string                 `protobuf:"bytes,4,opt,name=preferred,proto3" json:"preferred,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Ranges    []*SlotRange           `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Replicas  []*MapReplica          `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Preferred string                 `protobuf:"bytes,4,opt,name=preferred,proto3" json:"preferred,omitempty"`
+	// The epoch at which slots last moved into or out of the shard, and the shard's version at that move. Both are 0 if
+	// none ever did.
+	SlotsEpoch    uint64 `protobuf:"varint,5,opt,name=slots_epoch,json=slotsEpoch,proto3" json:"slots_epoch,omitempty"`
+	SlotsVersion  uint64 `protobuf:"varint,6,opt,name=slots_version,json=slotsVersion,proto3" json:"slots_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2050,6 +2054,20 @@ func (x *MapShard) GetPreferred() string {
 		return x.Preferred
 	}
 	return ""
+}
+
+func (x *MapShard) GetSlotsEpoch() uint64 {
+	if x != nil {
+		return x.SlotsEpoch
+	}
+	return 0
+}
+
+func (x *MapShard) GetSlotsVersion() uint64 {
+	if x != nil {
+		return x.SlotsVersion
+	}
+	return 0
 }
 
 type MapNode struct {
@@ -2672,12 +2690,15 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"MapReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05voter\x18\x03 \x01(\bR\x05voter\"\x9b\x01\n" +
+	"\x05voter\x18\x03 \x01(\bR\x05voter\"\xe1\x01\n" +
 	"\bMapShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12-\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x15.ostraka.v1.SlotRangeR\x06ranges\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.ostraka.v1.MapReplicaR\breplicas\x12\x1c\n" +
-	"\tpreferred\x18\x04 \x01(\tR\tpreferred\"\x7f\n" +
+	"\tpreferred\x18\x04 \x01(\tR\tpreferred\x12\x1f\n" +
+	"\vslots_epoch\x18\x05 \x01(\x04R\n" +
+	"slotsEpoch\x12#\n" +
+	"\rslots_version\x18\x06 \x01(\x04R\fslotsVersion\"\x7f\n" +
 	"\aMapNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +

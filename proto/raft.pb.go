@@ -306,7 +306,9 @@ type BootstrapPlan struct {
 	// What was asked, to recognise a repeated request.
 	Request *BootstrapRequest `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
 	// As in ConfigureRequest; empty: none.
-	Eviction      string `protobuf:"bytes,70,opt,name=eviction,proto3" json:"eviction,omitempty"`
+	Eviction string `protobuf:"bytes,70,opt,name=eviction,proto3" json:"eviction,omitempty"`
+	// From format level 4 on, in a plan that describes a running cluster: its whole state, as the meta group stores it.
+	State         []byte `protobuf:"bytes,8,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -395,6 +397,13 @@ func (x *BootstrapPlan) GetEviction() string {
 		return x.Eviction
 	}
 	return ""
+}
+
+func (x *BootstrapPlan) GetState() []byte {
+	if x != nil {
+		return x.State
+	}
+	return nil
 }
 
 type AdoptRequest struct {
@@ -2272,7 +2281,7 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\x04plan\x18\x02 \x01(\v2\x19.ostraka.v1.BootstrapPlanR\x04plan\x12)\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x13.ostraka.v1.MapNodeR\x05nodes\x12+\n" +
 	"\x05phase\x18\x04 \x01(\x0e2\x15.ostraka.v1.NodePhaseR\x05phase\x12#\n" +
-	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\"\xb4\x02\n" +
+	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\"\xca\x02\n" +
 	"\rBootstrapPlan\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -2282,7 +2291,8 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\x0fnext_replica_id\x18\x05 \x01(\x04R\rnextReplicaId\x12!\n" +
 	"\fformat_level\x18\x06 \x01(\rR\vformatLevel\x126\n" +
 	"\arequest\x18\a \x01(\v2\x1c.ostraka.v1.BootstrapRequestR\arequest\x12\x1a\n" +
-	"\beviction\x18F \x01(\tR\beviction\"~\n" +
+	"\beviction\x18F \x01(\tR\beviction\x12\x14\n" +
+	"\x05state\x18\b \x01(\fR\x05state\"~\n" +
 	"\fAdoptRequest\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.ostraka.v1.HandshakeR\x04from\x12-\n" +
 	"\x04plan\x18\x02 \x01(\v2\x19.ostraka.v1.BootstrapPlanR\x04plan\x12\x14\n" +

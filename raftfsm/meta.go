@@ -16,13 +16,15 @@ type Meta struct {
 	replica replica
 	seed    *ClusterState
 	changes *broadcast
+	// updating holds a token during Update, so that updates don't conflict with each other.
+	updating chan struct{}
 }
 
 // MetaVotersMax bounds the voters of the meta group: more would slow its elections and commits.
 const MetaVotersMax = 5
 
 func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
-	m := &Meta{seed: seed, changes: newBroadcast()}
+	m := &Meta{seed: seed, changes: newBroadcast(), updating: make(chan struct{}, 1)}
 	changed := func() {
 		m.changes.notify()
 		token(h.metaChanged)
@@ -141,6 +143,43 @@ func (m *Meta) SetEviction(ctx context.Context, policy Eviction) (*ClusterState,
 		return nil, ErrEvictionLevel
 	}
 	return m.lead(ctx, &metastate.Entry{Kind: metastate.KindEviction, Eviction: policy})
+}
+
+// ErrChangeLevel: the cluster's format level is below ChangeLevel.
+var ErrChangeLevel = fmt.Errorf("changing the cluster needs format level %d: upgrade every node, then run "+
+	"`ostraka cluster upgrade`", ChangeLevel)
+
+// Update replaces the cluster's state with what change makes of it, and returns that state or a later one. change must
+// not modify its argument, and returns it if there is nothing to do. It is called again if another change came first.
+// Leader only. Errors: ErrChangeLevel, those of change, and those of writes.
+func (m *Meta) Update(ctx context.Context, change func(*ClusterState) (*ClusterState, error)) (*ClusterState, error) {
+	select {
+	case m.updating <- struct{}{}:
+		defer func() { <-m.updating }()
+	case <-ctx.Done():
+		return nil, ErrDeadline
+	}
+	for {
+		l, err := m.replica.leading()
+		if err != nil {
+			return nil, err
+		}
+		state := l.fsm.machine.(*metaMachine).State()
+		if state == nil || state.FormatLevel < ChangeLevel {
+			return nil, ErrChangeLevel
+		}
+		next, err := change(state)
+		if err != nil || next == state {
+			return next, err
+		}
+		ent, err := state.UpdateEntry(next)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrBadMeta, err)
+		}
+		if next, err = m.commit(ctx, l, ent); !errors.Is(err, metastate.ErrConflict) {
+			return next, err
+		}
+	}
 }
 
 // lead replicates a change if this replica leads.

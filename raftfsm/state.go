@@ -19,6 +19,10 @@ type (
 	Survivor = metastate.Survivor
 	// Eviction is the policy by which leaders delete keys while a node is close to its memory limit.
 	Eviction = metastate.Eviction
+	// Move is a planned move of slots from one shard to another.
+	Move = metastate.Move
+	// MoveResult is how a move ended.
+	MoveResult = metastate.MoveResult
 	// Session identifies a write, so that its retry is applied once.
 	Session = shardstate.Session
 	// SessionUnknownError is ErrSessionUnknown together with the shard's time.
@@ -35,6 +39,7 @@ const (
 	LeasesLevel    = metastate.LeasesLevel
 	EvictionLevel  = metastate.EvictionLevel
 	WallClockLevel = metastate.WallClockLevel
+	ChangeLevel    = metastate.ChangeLevel
 )
 
 // The eviction policies.
@@ -58,6 +63,12 @@ var (
 
 // ParseEviction is the inverse of Eviction.String.
 func ParseEviction(name string) (Eviction, error) { return metastate.ParseEviction(name) }
+
+// EncodeState returns a state as the meta group stores it.
+func EncodeState(s *ClusterState) []byte { return metastate.EncodeState(s) }
+
+// DecodeState is the inverse of EncodeState. It refuses a state that is not valid.
+func DecodeState(data []byte) (*ClusterState, error) { return metastate.DecodeState(data) }
 
 // MembersOf returns a shard's replicas as members of its group.
 func MembersOf(s shard.Shard) []Member { return metastate.MembersOf(s) }

@@ -74,6 +74,11 @@ type Shard struct {
 	Ranges    []Range   // sorted, disjoint, never touching; empty for a shard that is yet to receive slots
 	Replicas  []Replica // sorted by id; each on another node; at least one voter
 	Preferred NodeID    // where leadership belongs when all is well; holds a voter of this shard
+
+	// SlotsEpoch is the epoch at which slots last moved into or out of the shard, and SlotsVersion the shard's version
+	// at that move. Both are 0 if none ever did.
+	SlotsEpoch   Epoch  `msgpack:",omitempty"`
+	SlotsVersion uint64 `msgpack:",omitempty"`
 }
 
 // Slots is the number of slots the shard owns.

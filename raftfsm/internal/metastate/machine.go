@@ -33,6 +33,8 @@ type ClusterState struct {
 	NextReplica shard.ReplicaID
 	// Eviction is what leaders delete to make room.
 	Eviction Eviction
+	// Moves are the moves of slots that are under way, in order of ID.
+	Moves []Move
 }
 
 // FormatLevel is the highest level this build reads and writes.
@@ -41,6 +43,7 @@ type ClusterState struct {
 //	2  sessions: shard entries and snapshots in format 2
 //	3  batches, leases and eviction: shard entries and snapshots in format 3, KindRaise and KindEviction
 //	4  shard time follows the wall clock: clock entries and shard snapshots in format 4
+//	   the cluster can change: move entries, KindUpdate
 const FormatLevel = 4
 
 // The first levels with sessions, atomic batches, leases and eviction.
@@ -53,6 +56,9 @@ const (
 
 // WallClockLevel is the first level at which time without a leader counts against TTLs.
 const WallClockLevel = 4
+
+// ChangeLevel is the first level at which nodes, replicas and slots can be added, moved and removed.
+const ChangeLevel = 4
 
 // A meta entry, and the meta group's snapshot, is a msgpack map with short names: rare, small, and easy to
 // extend. An entry of a higher format or an unknown kind stops the replica.
@@ -68,6 +74,7 @@ const (
 	KindRejoin   metaKind = 5
 	KindRaise    metaKind = 6
 	KindEviction metaKind = 7
+	KindUpdate   metaKind = 8
 )
 
 // changes maps each kind of entry to its effect. A build stops at a kind it doesn't know, so KindRaise is written only
@@ -79,6 +86,7 @@ var changes = map[metaKind]func(*ClusterState, *Entry) (*ClusterState, error){
 	KindRejoin:   (*ClusterState).withRejoined,
 	KindRaise:    (*ClusterState).withLevel,
 	KindEviction: (*ClusterState).withEviction,
+	KindUpdate:   (*ClusterState).withUpdate,
 }
 
 // Entry is a log entry of the meta group. Which fields it uses depends on Kind.
@@ -95,9 +103,11 @@ type Entry struct {
 	// Level is the new format level, with KindRaise.
 	Level uint32 `msgpack:"l,omitempty"`
 	// Eviction is the new policy, with KindEviction.
-	Eviction Eviction      `msgpack:"v,omitempty"`
-	Record   *stateRecord  `msgpack:"s,omitempty"`
-	State    *ClusterState `msgpack:"-"`
+	Eviction Eviction `msgpack:"v,omitempty"`
+	// Epoch is that of the state from which State was computed, with KindUpdate.
+	Epoch  shard.Epoch   `msgpack:"e,omitempty"`
+	Record *stateRecord  `msgpack:"s,omitempty"`
+	State  *ClusterState `msgpack:"-"`
 }
 
 // stateRecord is ClusterState as stored.
@@ -112,11 +122,13 @@ type stateRecord struct {
 	Meta        []Member        `msgpack:"m"`
 	NextReplica shard.ReplicaID `msgpack:"r"`
 	Eviction    Eviction        `msgpack:"v,omitempty"`
+	Moves       []Move          `msgpack:"o,omitempty"`
 }
 
 func recordOf(s *ClusterState, index uint64) *stateRecord {
 	return &stateRecord{Format: metaFormat, Index: index, ClusterID: s.ClusterID, FormatLevel: s.FormatLevel,
-		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica, Eviction: s.Eviction}
+		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica,
+		Eviction: s.Eviction, Moves: s.Moves}
 }
 
 func (r *stateRecord) state() (*ClusterState, error) {
@@ -133,7 +145,30 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta, NextReplica: r.NextReplica, Eviction: r.Eviction}, nil
+	s := &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta,
+		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves}
+	if err := s.checkMoves(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// EncodeState returns a state as it is stored.
+func EncodeState(s *ClusterState) []byte {
+	data, err := msgpack.Marshal(recordOf(s, 0))
+	if err != nil {
+		panic(err) // every field has a type that msgpack encodes
+	}
+	return data
+}
+
+// DecodeState is the inverse of EncodeState. It refuses a state that is not valid.
+func DecodeState(data []byte) (*ClusterState, error) {
+	var record stateRecord
+	if err := codec.Unmarshal(data, &record); err != nil {
+		return nil, err
+	}
+	return record.state()
 }
 
 // Encode returns an entry's bytes.

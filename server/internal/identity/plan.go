@@ -30,6 +30,9 @@ func PlanOf(state *raftfsm.ClusterState, made *ostrakapb.BootstrapPlan) *ostraka
 	if state.Eviction != raftfsm.EvictNone { // omitted otherwise: builds of format level 2 refuse the field
 		plan.Eviction = state.Eviction.String()
 	}
+	if state.FormatLevel >= raftfsm.ChangeLevel {
+		plan.State = raftfsm.EncodeState(state)
+	}
 	for _, m := range state.Meta {
 		plan.Meta = append(plan.Meta,
 			&ostrakapb.MapReplica{Id: uint64(m.Replica), Node: string(m.Node), Voter: m.Voter})
@@ -39,6 +42,9 @@ func PlanOf(state *raftfsm.ClusterState, made *ostrakapb.BootstrapPlan) *ostraka
 
 // StateOf is the inverse of PlanOf, for a plan that has been validated.
 func StateOf(plan *ostrakapb.BootstrapPlan) (*raftfsm.ClusterState, error) {
+	if state := plan.GetState(); len(state) > 0 {
+		return raftfsm.DecodeState(state)
+	}
 	m, err := ostrakapb.DecodeMap(plan.GetMap())
 	if err != nil {
 		return nil, err
