@@ -38,14 +38,14 @@ test-quick: ## run the short tests, without end-to-end, simulation and benchmark
 	$(GOTEST) -short -p 4 $$(go list ./... | grep -vE '/(e2e$$|simtest$$|bench/)') # some packages mostly wait
 
 ROUNDS ?= 10
-test-long: ## run the randomized tests with fresh seeds, ROUNDS (10) times
+test-long: ## run the long forms of the randomized tests with fresh seeds, ROUNDS (10) times
 	@for round in $$(seq $(ROUNDS)); do seed=$$(date +%s); echo "== seed $$seed"; \
-		OSTRAKA_TEST_SEED=$$seed RAPID_SEED=$$seed $(GOTEST) -timeout 30m ./raftfsm/... ./store/... ./shard ./client || \
+		OSTRAKA_TEST_LONG=1 OSTRAKA_TEST_SEED=$$seed RAPID_SEED=$$seed $(GOTEST) -timeout 30m ./raftfsm/... ./store/... ./shard ./client || \
 		{ echo "Seed $$seed failed. Add it to .ci/seeds; make test-seeds repeats it."; exit 1; }; done
 
 test-seeds: ## run the seeds in .ci/seeds, which once failed
 	@sed '/^#/d; /^$$/d' .ci/seeds | while read -r seed package test; do \
-		OSTRAKA_TEST_SEED=$$seed RAPID_SEED=$$seed $(GOTEST) -run "^$$test\$$" $$package || exit 1; done
+		OSTRAKA_TEST_LONG=1 OSTRAKA_TEST_SEED=$$seed RAPID_SEED=$$seed $(GOTEST) -run "^$$test\$$" $$package || exit 1; done
 
 test-invariants: ## run the store's model tests with invariant checks on each write
 	$(GOTEST) -tags invariants ./store -run 'Churn$$|RandomOperations|Compact|Invariants'
@@ -57,7 +57,10 @@ FROM ?= HEAD~1
 test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade$$' -v -count 1
 
-RACE := $(GOTEST) -race -short -timeout 25m
+# Long tests that add nothing under the race detector:
+# the store's have one goroutine, and shorter tests run the same recoveries.
+NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestRecoveryCutOff(Anywhere|InTheMetaGroup)
+RACE := $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
 
 race: ## run the short tests with the race detector, also in the processes they start
 	$(RACE) $$(go list ./... | grep -vE '/(raftfsm|e2e)$$')

@@ -35,14 +35,12 @@ func (c *memberTest) setEviction(policy Eviction) {
 // Three times what the limit holds is written, while a few of the keys are read again and again: no write is refused, no node comes to its limit, the
 // keys that are read stay, and replicas hold the same.
 func TestEvictionKeepsBelowTheLimit(t *testing.T) {
+	slowWithRace(t, "TestEvictionAfterABurst")
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := newEvictionTest(t, EvictLRU)
 		value := strings.Repeat("v", 1900)
 		const fits, hot = testMemoryLimit / 1900, 200
-		keys := 3 * fits
-		if raceDetector {
-			keys /= 2
-		}
+		const keys = 3 * fits
 		most, random := int64(0), testseed.New(t)
 		for i := range keys {
 			if err := lead.set(1, fmt.Sprint("key", i), value); err != nil {
@@ -83,49 +81,50 @@ func TestEvictionKeepsBelowTheLimit(t *testing.T) {
 // What a view holds is not set free by deletes: a snapshot or a scan of one moment, on whichever node, must not cost the cache what it has, and a scan
 // holds up no writes.
 func TestEvictionLeavesViewsAlone(t *testing.T) {
-	slowWithRace(t, "TestScansGiveWayToWrites")
-	for _, test := range []struct {
-		name          string
-		leader, scans bool
-	}{{"a leader's snapshot", true, false}, {"a follower's snapshot", false, false}, {"a leader's scan", true, true}, {"a follower's scan", false, true}} {
-		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c, lead := newEvictionTest(t, EvictLRU)
-				value, written, refused := strings.Repeat("v", 1900), 0, 0
-				write := func(keys int) {
-					for range keys {
-						if err := lead.set(1, fmt.Sprint("key", written), value); err != nil {
-							refused++
-						}
-						written++
-						time.Sleep(memoryBeat / 10) // virtual
-					}
+	slowWithRace(t, "TestScanBringsNoNodeToItsLimit")
+	synctest.Test(t, func(t *testing.T) {
+		c, lead := newEvictionTest(t, EvictLRU)
+		value, written := strings.Repeat("v", 1900), 0
+		write := func(keys int) (refused int) {
+			for range keys {
+				if err := lead.set(1, fmt.Sprint("key", written), value); err != nil {
+					refused++
 				}
-				write(3 * testMemoryLimit / 2 / len(value))
-				c.converged(1)
-				held := func(n *testNode) *store.Store { _, m, _ := n.group(1).life(); return m.Store() }
-				before, on := held(lead).Stats().Keys, lead
-				for _, n := range c.nodes {
-					if !test.leader && n != lead {
-						on = n
-					}
+				written++
+				time.Sleep(memoryBeat / 10) // virtual
+			}
+			return refused
+		}
+		held := func(n *testNode) *store.Store { _, m, _ := n.group(1).life(); return m.Store() }
+		write(3 * testMemoryLimit / 2 / len(value))
+		c.converged(1)
+		before, follower := held(lead).Stats().Keys, c.follower(1)
+		for _, test := range []struct {
+			name  string
+			on    *testNode
+			scans bool
+		}{
+			{"a leader's scan", lead, true}, {"a follower's scan", follower, true},
+			{"a leader's snapshot", lead, false}, {"a follower's snapshot", follower, false},
+		} {
+			var view interface{ Close() }
+			if test.scans {
+				v, err := held(test.on).FreezeRange(nil, nil)
+				if err != nil {
+					t.Fatal(err)
 				}
-				if test.scans {
-					v, err := held(on).FreezeRange(nil, nil)
-					if err != nil {
-						t.Fatal(err)
-					}
-					defer v.Close()
-				} else {
-					defer held(on).Freeze().Close()
-				}
-				write(500)
-				if now := held(lead).Stats().Keys; now < before*4/5 || test.scans && refused > 0 {
-					t.Errorf("%d of %d keys are left, and %d writes were refused", now, before, refused)
-				}
-			})
-		})
-	}
+				view = v
+			} else {
+				view = held(test.on).Freeze()
+			}
+			refused := write(500)
+			if now := held(lead).Stats().Keys; now < before*4/5 || test.scans && refused > 0 {
+				t.Errorf("%s: %d of %d keys are left, and %d writes were refused", test.name, now, before, refused)
+			}
+			view.Close()
+			write(200) // the cache is full again, and evicts as usual
+		}
+	})
 }
 
 // Writes that come faster than eviction hears of them are refused at the limit, and taken again soon although nobody else deletes anything.
@@ -220,7 +219,7 @@ func TestEvictionForAVoterThatIsBehind(t *testing.T) {
 
 // Keys without a TTL are never taken for the policy of the others: when those are gone, growth is refused.
 func TestEvictionByTTL(t *testing.T) {
-	slowWithRace(t, "TestEvictionKeepsBelowTheLimit")
+	slowWithRace(t, "TestEvictionAfterABurst")
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := newEvictionTest(t, EvictTTL)
 		value := []byte(strings.Repeat("v", 1000))
@@ -330,7 +329,7 @@ func TestParseEviction(t *testing.T) {
 
 // The policy changes while the nodes run: growth that was refused is taken again, and refused again once there is none any more.
 func TestEvictionIsSetWhileNodesRun(t *testing.T) {
-	slowWithRace(t, "TestEvictionKeepsBelowTheLimit")
+	slowWithRace(t, "TestEvictionAfterABurst")
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := newEvictionTest(t, EvictNone)
 		keys, err := lead.fill(0)
@@ -361,6 +360,7 @@ func TestEvictionIsSetWhileNodesRun(t *testing.T) {
 
 // A scan of one moment that nobody goes on reading is given up before writes are refused for what it keeps, on whichever node it is.
 func TestScansGiveWayToWrites(t *testing.T) {
+	slowWithRace(t, "TestScanBringsNoNodeToItsLimit")
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := newEvictionTest(t, EvictLRU)
 		const size = 1900
@@ -423,7 +423,7 @@ func TestScanBringsNoNodeToItsLimit(t *testing.T) {
 
 // What a snapshot or a scan under way still shows, takes its memory until that ends, although it was deleted. No more is deleted for that.
 func TestEvictionBesideViews(t *testing.T) {
-	slowWithRace(t, "TestScansGiveWayToWrites")
+	slowWithRace(t, "TestScanBringsNoNodeToItsLimit")
 	for name, open := range map[string]func(*store.Store) (closeView func()){
 		"snapshot": func(s *store.Store) func() { return s.Freeze().Close },
 		"scan": func(s *store.Store) func() {
@@ -465,7 +465,7 @@ func TestEvictionBesideViews(t *testing.T) {
 // A snapshot, on whichever node, costs a cache nothing: not while it is open and keeps what is written over and deleted, and not after it, when that
 // memory lies free between the items.
 func TestSnapshotCostsACacheNothing(t *testing.T) {
-	slowWithRace(t, "TestScansGiveWayToWrites")
+	slowWithRace(t, "TestScanBringsNoNodeToItsLimit")
 	for _, test := range []struct {
 		name   string
 		leader bool

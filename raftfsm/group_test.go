@@ -234,6 +234,7 @@ func TestSmallStatesAreWrittenSooner(t *testing.T) {
 
 // TestLargeEntriesFromTheLog: a follower that was away, and nodes that start again, need large entries of the log, which raft gets without their data.
 func TestLargeEntriesFromTheLog(t *testing.T) {
+	slowWithRace(t, "TestRestartFromLogAndSnapshot")
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, 3, 1, nil)
 		away := c.follower(1)
@@ -265,6 +266,7 @@ func TestLargeEntriesFromTheLog(t *testing.T) {
 
 // TestCatchingUpFromFarAway: raft sends a follower one append at a time, so what it lacks takes as many trips as there are appends.
 func TestCatchingUpFromFarAway(t *testing.T) {
+	slowWithRace(t, "TestInstallSnapshot")
 	synctest.Test(t, func(t *testing.T) {
 		const entries, delay = 4000, 50 * time.Millisecond
 		c := newTestCluster(t, 3, 3, 1, nil)

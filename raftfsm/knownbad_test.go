@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad/knownbadtest"
 )
 
@@ -44,7 +45,9 @@ func TestKnownBadBuilds(t *testing.T) {
 	}
 	t.Run("none", func(t *testing.T) {
 		t.Parallel()
-		if passed, out := binary.Run("", all, "-test.timeout", "120s", "-test.short"); !passed {
+		// Without a switch it is the code that the other tests have just run, so by default one of them is enough.
+		tests := testseed.Effort([]string{"TestAnswersWaitForTheDisks"}, all)
+		if passed, out := binary.Run("", tests, "-test.timeout", "10m"); !passed {
 			t.Errorf("they fail on a good build: %s", out)
 		}
 	})

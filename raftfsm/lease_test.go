@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -203,9 +204,9 @@ func TestLeaseReadsAreLinearizable(t *testing.T) {
 			})
 		}
 		random := rand.New(rand.NewPCG(1, 2))
-		rounds := 24
-		if testing.Short() {
-			rounds = 12
+		rounds := testseed.Effort(8, 24)
+		if raceDetector {
+			rounds = 4 // one of each kind
 		}
 		for round := range rounds {
 			time.Sleep(time.Duration(200+random.IntN(1500)) * time.Millisecond)

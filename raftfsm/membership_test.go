@@ -762,10 +762,7 @@ func TestReplacementsUnderFaults(t *testing.T) {
 	if raceDetector {
 		t.Skip("too slow with the race detector")
 	}
-	rounds := 2
-	if testing.Short() {
-		rounds = 1
-	}
+	rounds := testseed.Effort(1, 2)
 	seeds := testseed.New(t)
 	for _, voters := range []int{3, 4, 5} {
 		for range rounds {

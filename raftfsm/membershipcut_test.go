@@ -159,10 +159,7 @@ var memberChanges = map[string]memberChange{
 func TestPowerCutDuringAChangeOfMembers(t *testing.T) {
 	slowWithRace(t, "TestGroupGrowsAndShrinks")
 	const until = 1600 * time.Millisecond // all of them are over by then, if nothing happens
-	step := 200 * time.Millisecond
-	if testing.Short() {
-		step = 400 * time.Millisecond
-	}
+	step := testseed.Effort(500*time.Millisecond, 200*time.Millisecond)
 	for name, change := range memberChanges {
 		for _, victims := range []string{"the leader", "another", "all"} {
 			t.Run(name+", "+victims, func(t *testing.T) {

@@ -365,10 +365,7 @@ func TestPowerCuts(t *testing.T) {
 	if raceDetector {
 		t.Skip("too slow with the race detector")
 	}
-	rounds := 3
-	if testing.Short() {
-		rounds = 1
-	}
+	rounds := testseed.Effort(1, 3)
 	seeds := testseed.New(t)
 	for _, voters := range []int{1, 2, 3, 4, 5} {
 		for range rounds {

@@ -30,6 +30,7 @@ func diskUse(t *testing.T, fs disk.FS, dir string) (bytes int64) {
 }
 
 func TestDiskUseShrinksAfterDeletes(t *testing.T) {
+	slowWithRace(t, "TestRestartFromLogAndSnapshot")
 	const keys, kept = 1200, 20
 	value := strings.Repeat("v", 16<<10)
 	for _, restart := range []bool{false, true} {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"testing"
 
@@ -212,9 +213,12 @@ func (c *churn) crash() {
 }
 
 func TestChurn(t *testing.T) {
-	rounds, ops := 6, 10_000
-	if raceEnabled || testing.Short() {
+	rounds, ops := 4, 4_000
+	switch {
+	case raceEnabled || testing.Short():
 		rounds, ops = 3, 1_500
+	case os.Getenv("OSTRAKA_TEST_LONG") != "":
+		rounds, ops = 6, 10_000
 	}
 	for _, shape := range []struct{ keys, slots int }{{300, 3}, {8_000, 2}, {8_000, 500}} {
 		t.Run(fmt.Sprintf("keys=%d,slots=%d", shape.keys, shape.slots), func(t *testing.T) {

@@ -399,12 +399,9 @@ func (f *follower) goOn(t *testing.T, g *rig, what string, left *disk.Mem, memor
 // shorter, differ or agree. What is left, torn in any way, is a replica that goes on, has all that it vouched for, and is what Reconcile says.
 // OSTRAKA_CRASH_HITS says how often.
 func TestSnapshotCrashPoints(t *testing.T) {
-	times := 20
-	switch {
-	case raceDetector:
+	times := testseed.Effort(4, 20)
+	if raceDetector {
 		times = 1
-	case testing.Short():
-		times = 4
 	}
 	if n, err := strconv.Atoi(os.Getenv("OSTRAKA_CRASH_HITS")); err == nil {
 		times = n

@@ -180,15 +180,12 @@ var wantPoints = []string{
 	"close: syncdir after rename note", "close: remove retired",
 }
 
-// The power goes at each kind of call by which the disk is changed, twenty times at each: while a log is opened, frames are
+// The power goes at each kind of call by which the disk is changed, several times at each: while a log is opened, frames are
 // written, segments rotated, recycled, purged and copied, and while it is closed. OSTRAKA_CRASH_HITS says how often.
 func TestCrashPoints(t *testing.T) {
-	times := 20
-	switch {
-	case raceDetector:
+	times := testseed.Effort(4, 20)
+	if raceDetector {
 		times = 1
-	case testing.Short():
-		times = 4
 	}
 	if n, err := strconv.Atoi(os.Getenv("OSTRAKA_CRASH_HITS")); err == nil {
 		times = n

@@ -134,7 +134,7 @@ func TestFlippedBits(t *testing.T) {
 			seed := testseed.New(t).Uint64()
 			t.Logf("seed %d", seed)
 			rng := rand.New(rand.NewPCG(seed, 0))
-			stride := 1
+			stride := testseed.Effort(10, 1)
 			if testing.Short() || raceDetector {
 				stride = 100
 			}

@@ -20,10 +20,7 @@ func TestModel(t *testing.T) {
 	seed := testseed.New(t).Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	lives := 12
-	if testing.Short() || raceDetector {
-		lives = 4
-	}
+	lives := testseed.Effort(4, 12)
 	m := newMem(t)
 	replicas := make([]*modelled, 6)
 	for i := range replicas {

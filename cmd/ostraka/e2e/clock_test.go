@@ -24,6 +24,7 @@ func outage(t *testing.T, c *cluster.Cluster, length time.Duration) {
 }
 
 func TestKeyExpiresWhileTheClusterIsDown(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{Nodes: 3})
 	cl, ctx := connect(t, c), testContext(t)
@@ -47,6 +48,7 @@ func TestKeyExpiresWhileTheClusterIsDown(t *testing.T) {
 }
 
 func TestLongOutageWaitsForAnOperator(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{Nodes: 3, Shards: 1, ServerArgs: []string{"--clock-step-max", "10s"}})
 	cl, ctx := connect(t, c), testContext(t)

@@ -160,6 +160,7 @@ func TestAddressesChange(t *testing.T) {
 // A bootstrap is refused where a node belongs to a cluster, confirmed when repeated, and finished when it was
 // cut off in the middle.
 func TestBootstrap(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	ctx := testContext(t)
 	c, err := cluster.Blank(ctx, cluster.Options{Binary: binary, Dir: t.TempDir(), Nodes: 4})
@@ -229,6 +230,7 @@ func TestBootstrap(t *testing.T) {
 // A replica whose log is rotten, and a node whose whole directory is gone, count for nothing while the others are no majority
 // without them: either would vote, having forgotten what it acknowledged. Once the others are enough, both are replaced.
 func TestLostDataDoesNotVote(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{})
 	cl := connect(t, c)
@@ -385,6 +387,7 @@ func TestTerminate(t *testing.T) {
 
 // A node's process begins anew with a setting of Go's runtime, and is the same process to whoever started it.
 func TestServerStartsAnew(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	ctx := testContext(t)
 	c, err := cluster.Blank(ctx, cluster.Options{Binary: binary, Dir: t.TempDir(), Nodes: 1})
@@ -432,6 +435,7 @@ func TestLogReaderEnds(t *testing.T) {
 
 // Two processes can't share a data directory, and a directory is one node's.
 func TestDataDirectoryIsLocked(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{Nodes: 1})
 	p := c.Nodes()[0]

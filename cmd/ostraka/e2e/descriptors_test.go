@@ -18,6 +18,7 @@ import (
 // A node with few descriptors gets more clients and silent connections than it can hold, on both ports. It refuses
 // the clients, keeps writing its log, and lets a restarted peer in.
 func TestNodeSurvivesMoreConnectionsThanDescriptors(t *testing.T) {
+	notWithRace(t)
 	const limit = 128
 	c := startCluster(t, cluster.Options{Shards: 1, HTTP: true,
 		Wrap: func(string) []string { return []string{"sh", "-c", `ulimit -n 128 && exec "$@"`, "sh"} }})

@@ -54,6 +54,7 @@ func startOnDisks(t *testing.T, bytes int64, opts cluster.Options) (*cluster.Clu
 // The power of one node, of a majority and of all is cut under load, with the disks' unsynced contents lost: nothing that
 // was acknowledged is lost, and what clients saw is linearizable.
 func TestPowerCut(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c, disks := startOnDisks(t, 256<<20, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms", "--snapshot-log-bytes", "20000"}})
 	l := startLoad(t, c, 3)
@@ -84,6 +85,7 @@ func TestPowerCut(t *testing.T) {
 // With --sync interval, killed processes lose nothing; where the machine's power was cut, replicas that may have forgotten
 // something have no vote at first (here the same kernel goes on, so only the kill can be shown).
 func TestSyncIntervalSurvivesKills(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--sync", "interval", "--election-timeout", "500ms"}})
 	l := startLoad(t, c, 4)
@@ -244,6 +246,7 @@ func bootAnew(t *testing.T, p *cluster.Process) {
 // all directories says that their end may be lost, and goes on with what there is. The cluster's own state, which is synced at
 // once in any mode, never stops.
 func TestUncleanBootOfAllIsRecovered(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--sync", "interval", "--election-timeout", "500ms"}})
 	l := startLoad(t, c, 9)

@@ -19,7 +19,7 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-// load is a set of clients that read, write, swap and delete a few keys at full speed, and record it.
+// load is a set of clients that read, write, swap and delete a few keys, and record it.
 type load struct {
 	t        *testing.T
 	recorder *history.Recorder
@@ -35,6 +35,8 @@ type load struct {
 const (
 	loadClients = 6
 	loadKeys    = 12
+	// loadPauseMax bounds a client's pause between two operations. Without one they take all the CPU while a test waits.
+	loadPauseMax = 10 * time.Millisecond
 )
 
 // startLoad begins the clients, each with a connection of its own.
@@ -48,6 +50,7 @@ func startLoad(t *testing.T, c *cluster.Cluster, seed uint64, reads ...client.Re
 		l.running.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				l.step(ctx, cl, i, n, random)
+				time.Sleep(rand.N(loadPauseMax))
 			}
 		})
 	}
@@ -185,6 +188,7 @@ func (l *load) progress(operations int) {
 // Leaders are killed in turn, ten times, under load: no acknowledged write is lost, what clients saw is
 // linearizable, and they saw no errors but typed ones.
 func TestLeadersKilledInTurn(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms"}})
 	l := startLoad(t, c, 1)
@@ -204,6 +208,7 @@ func TestLeadersKilledInTurn(t *testing.T) {
 // All processes are killed at once, with tiny snapshot thresholds so that snapshots are being taken all the
 // time: nothing that was acknowledged is lost.
 func TestAllKilledAtOnce(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name string

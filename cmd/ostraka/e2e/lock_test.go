@@ -132,6 +132,7 @@ func TestLockWhileLeadersFail(t *testing.T) {
 
 // A process that holds a lock is killed: its command dies with it, as does what that has started, and the lock is free after its TTL.
 func TestLockCommand(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{})
 	at := "--endpoints=" + strings.Join(c.Endpoints(), ",")

@@ -14,6 +14,7 @@ import (
 // When `ostraka lock` can't renew its lease, the next holder finds no process of the first command, not even a daemon
 // that ignores SIGTERM. The tests of internal/guard cover every signal and the terminal.
 func TestLockExcludes(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	for _, fault := range []string{"holder stopped", "cluster unreachable"} {
 		t.Run(fault, func(t *testing.T) {

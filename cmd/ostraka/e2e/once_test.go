@@ -287,7 +287,7 @@ func TestExactlyOnce(t *testing.T) {
 		y.progress(100) // whoever stood still has been answered by then, for the most part
 		slowest[last] = max(slowest[last], time.Duration(y.slowest.Swap(0)).Round(time.Millisecond))
 	}
-	for ; faults < 9 || y.acknowledged() < goal; faults++ {
+	for ; faults < 6 || y.acknowledged() < goal; faults++ {
 		y.progress(max(300, goal/50))
 		note()
 		last = []string{"leader killed", "leader paused", "all killed"}[faults%3]

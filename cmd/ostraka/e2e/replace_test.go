@@ -137,7 +137,7 @@ func TestReplaceByCommand(t *testing.T) {
 	}
 	kill(t, c.Node(away))
 	await(t, c, func(s *client.Status) bool { return cluster.Led(s) && s.MetaLeader != "" && s.MetaLeader != away })
-	status, _, stderr = ostraka(t, "", "cluster", "replace", "--node", lead, "--endpoints", endpoints)
+	status, _, stderr = ostraka(t, "", "cluster", "replace", "--node", lead, "--endpoints", endpoints, "--timeout", "10s")
 	if status != 5 || !strings.Contains(stderr, "required for quorum") {
 		t.Errorf("with one node away: status %d, %s", status, stderr)
 	}
@@ -281,6 +281,7 @@ func theFiles(t *testing.T, p *cluster.Process, pattern string) []string {
 // The replica of the cluster's own state is rotten, or gone, and so are the snapshots of a shard: the node runs on without
 // them, and each is replaced by itself.
 func TestOtherDamageIsReplaced(t *testing.T) {
+	notWithRace(t)
 	t.Parallel()
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms", "--snapshot-log-bytes", "20000", "--snapshot-trailing-entries", "20"}})
 	l := startLoad(t, c, 9)

@@ -121,6 +121,7 @@ func awaitEnd(t *testing.T, p *cluster.Process) {
 // A disk that fails a sync or a write ends the leader's process; the others elect and go on, nothing that was
 // acknowledged is lost, and the node comes back.
 func TestDiskErrorsEndTheProcess(t *testing.T) {
+	notWithRace(t)
 	c := startCluster(t, cluster.Options{ServerArgs: []string{"--election-timeout", "500ms"}})
 	l := startLoad(t, c, 5)
 	for _, call := range []string{"fdatasync", "pwrite64", "fdatasync"} {

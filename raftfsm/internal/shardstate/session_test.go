@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -140,7 +141,7 @@ func (m *sessionModel) one(now store.Time, op SessionOp, lowest map[sessionName]
 // taken from a snapshot of the first from time to time, and the first goes on while that is written.
 func TestSessionsAgainstAModel(t *testing.T) {
 	skipIfShort(t)
-	for seed := range uint64(30) {
+	for seed := range testseed.Effort[uint64](6, 30) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		bounds := sessionBounds{sessions: 2 + random.IntN(6), idle: store.Time(20 + random.IntN(100)), records: 1 + random.IntN(8),
 			bytes: recordBytes * (2 + random.IntN(20)), previous: 10}

@@ -15,6 +15,15 @@ import (
 
 const variable = "OSTRAKA_TEST_SEED"
 
+// Effort returns how much a randomized test does, such as its number of rounds: long if OSTRAKA_TEST_LONG is set, as by
+// `make test-long`, and otherwise usual.
+func Effort[T any](usual, long T) T {
+	if os.Getenv("OSTRAKA_TEST_LONG") != "" {
+		return long
+	}
+	return usual
+}
+
 // New returns a generator whose numbers depend only on the test's name and OSTRAKA_TEST_SEED. A test that needs
 // several seeds calls New once and draws them all from the result.
 func New(t testing.TB) *rand.Rand {

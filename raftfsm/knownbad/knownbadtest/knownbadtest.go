@@ -30,6 +30,9 @@ func Build(t testing.TB) Binary {
 func (b Binary) Run(bad string, tests []string, flags ...string) (passed bool, out string) {
 	cmd := exec.Command(string(b), append([]string{"-test.run", "^(" + strings.Join(tests, "|") + ")$"}, flags...)...)
 	cmd.Env = append(os.Environ(), "OSTRAKA_KNOWN_BAD="+bad)
+	if bad != "" { // which round shows a bug is chance, so the tests get all of theirs
+		cmd.Env = append(cmd.Env, "OSTRAKA_TEST_LONG=1")
+	}
 	said, err := cmd.CombinedOutput()
 	return err == nil, string(said)
 }
