@@ -1330,8 +1330,10 @@ type NodeStatus struct {
 	MemoryOver bool `protobuf:"varint,12,opt,name=memory_over,json=memoryOver,proto3" json:"memory_over,omitempty"`
 	// The highest format level that the node's build reads and writes; 0: it is of before level 3.
 	FormatLevelMax uint32 `protobuf:"varint,20,opt,name=format_level_max,json=formatLevelMax,proto3" json:"format_level_max,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The node is being removed: it gets no new replicas, and gives up those that it has.
+	Leaving       bool `protobuf:"varint,21,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -1460,6 +1462,13 @@ func (x *NodeStatus) GetFormatLevelMax() uint32 {
 		return x.FormatLevelMax
 	}
 	return 0
+}
+
+func (x *NodeStatus) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
 }
 
 type ReplicaStatus struct {
@@ -1742,7 +1751,14 @@ type StatusResponse struct {
 	Nodes       []*NodeStatus          `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Shards      []*ShardStatus         `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
 	// As in ConfigureRequest; empty while the answering node is blank.
-	Eviction      string `protobuf:"bytes,70,opt,name=eviction,proto3" json:"eviction,omitempty"`
+	Eviction string `protobuf:"bytes,70,opt,name=eviction,proto3" json:"eviction,omitempty"`
+	// Shards that have given up their slots. They stay for an hour, to answer retries and watches.
+	RetiredShards []*ShardStatus `protobuf:"bytes,71,rep,name=retired_shards,json=retiredShards,proto3" json:"retired_shards,omitempty"`
+	// How many replicas each shard should have; 0 while the answering node is blank.
+	Replicas  uint32     `protobuf:"varint,72,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Balancing *Balancing `protobuf:"bytes,73,opt,name=balancing,proto3" json:"balancing,omitempty"`
+	// The unfinished jobs. Their progress is missing if the meta leader was not reached.
+	Jobs          []*Job `protobuf:"bytes,74,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1824,6 +1840,34 @@ func (x *StatusResponse) GetEviction() string {
 		return x.Eviction
 	}
 	return ""
+}
+
+func (x *StatusResponse) GetRetiredShards() []*ShardStatus {
+	if x != nil {
+		return x.RetiredShards
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetBalancing() *Balancing {
+	if x != nil {
+		return x.Balancing
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
 }
 
 type MapRequest struct {
@@ -2536,7 +2580,7 @@ var File_ostraka_v1_admin_proto protoreflect.FileDescriptor
 const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ostraka/v1/admin.proto\x12\n" +
-	"ostraka.v1\"a\n" +
+	"ostraka.v1\x1a\x15ostraka/v1/jobs.proto\"a\n" +
 	"\x12DecideClockRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x125\n" +
 	"\bdecision\x18\x02 \x01(\x0e2\x19.ostraka.v1.ClockDecisionR\bdecision\"-\n" +
@@ -2622,7 +2666,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xb6\x03\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xd0\x03\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -2640,7 +2684,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\v \x01(\x04R\x10memoryLimitBytes\x12\x1f\n" +
 	"\vmemory_over\x18\f \x01(\bR\n" +
 	"memoryOver\x12(\n" +
-	"\x10format_level_max\x18\x14 \x01(\rR\x0eformatLevelMax\"\xdc\x02\n" +
+	"\x10format_level_max\x18\x14 \x01(\rR\x0eformatLevelMax\x12\x18\n" +
+	"\aleaving\x18\x15 \x01(\bR\aleaving\"\xdc\x02\n" +
 	"\rReplicaStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x12\n" +
@@ -2668,7 +2713,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\breplicas\x18\t \x03(\v2\x19.ostraka.v1.ReplicaStatusR\breplicas\x12\x14\n" +
 	"\x05alarm\x18\n" +
 	" \x01(\tR\x05alarm\x12\"\n" +
-	"\rclock_step_ms\x18\v \x01(\x03R\vclockStepMs\"\x84\x02\n" +
+	"\rclock_step_ms\x18\v \x01(\x03R\vclockStepMs\"\xba\x03\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -2678,7 +2723,11 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"metaLeader\x12,\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x16.ostraka.v1.NodeStatusR\x05nodes\x12/\n" +
 	"\x06shards\x18\x06 \x03(\v2\x17.ostraka.v1.ShardStatusR\x06shards\x12\x1a\n" +
-	"\beviction\x18F \x01(\tR\beviction\"-\n" +
+	"\beviction\x18F \x01(\tR\beviction\x12>\n" +
+	"\x0eretired_shards\x18G \x03(\v2\x17.ostraka.v1.ShardStatusR\rretiredShards\x12\x1a\n" +
+	"\breplicas\x18H \x01(\rR\breplicas\x123\n" +
+	"\tbalancing\x18I \x01(\v2\x15.ostraka.v1.BalancingR\tbalancing\x12#\n" +
+	"\x04jobs\x18J \x03(\v2\x0f.ostraka.v1.JobR\x04jobs\"-\n" +
 	"\n" +
 	"MapRequest\x12\x1f\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04R\n" +
@@ -2746,9 +2795,14 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06Verify\x12\x19.ostraka.v1.VerifyRequest\x1a\x1a.ostraka.v1.VerifyResponse\x12<\n" +
 	"\x05Usage\x12\x18.ostraka.v1.UsageRequest\x1a\x19.ostraka.v1.UsageResponse\x12B\n" +
 	"\aUpgrade\x12\x1a.ostraka.v1.UpgradeRequest\x1a\x1b.ostraka.v1.UpgradeResponse\x12H\n" +
-	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2Y\n" +
+	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2\xb6\x03\n" +
 	"\aCluster\x12N\n" +
-	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponse\x12?\n" +
+	"\x06Change\x12\x19.ostraka.v1.ChangeRequest\x1a\x1a.ostraka.v1.ChangeResponse\x129\n" +
+	"\x04Jobs\x12\x17.ostraka.v1.JobsRequest\x1a\x18.ostraka.v1.JobsResponse\x12H\n" +
+	"\tCancelJob\x12\x1c.ostraka.v1.CancelJobRequest\x1a\x1d.ostraka.v1.CancelJobResponse\x12Q\n" +
+	"\fSetBalancing\x12\x1f.ostraka.v1.SetBalancingRequest\x1a .ostraka.v1.SetBalancingResponse\x12B\n" +
+	"\aObserve\x12\x1a.ostraka.v1.ObserveRequest\x1a\x1b.ostraka.v1.ObserveResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_admin_proto_rawDescOnce sync.Once
@@ -2765,41 +2819,53 @@ func file_ostraka_v1_admin_proto_rawDescGZIP() []byte {
 var file_ostraka_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_ostraka_v1_admin_proto_goTypes = []any{
-	(ClockDecision)(0),          // 0: ostraka.v1.ClockDecision
-	(*DecideClockRequest)(nil),  // 1: ostraka.v1.DecideClockRequest
-	(*DecideClockResponse)(nil), // 2: ostraka.v1.DecideClockResponse
-	(*ConfigureRequest)(nil),    // 3: ostraka.v1.ConfigureRequest
-	(*ConfigureResponse)(nil),   // 4: ostraka.v1.ConfigureResponse
-	(*UpgradeRequest)(nil),      // 5: ostraka.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),     // 6: ostraka.v1.UpgradeResponse
-	(*UsageRequest)(nil),        // 7: ostraka.v1.UsageRequest
-	(*SlotUsage)(nil),           // 8: ostraka.v1.SlotUsage
-	(*HotKey)(nil),              // 9: ostraka.v1.HotKey
-	(*LargeKey)(nil),            // 10: ostraka.v1.LargeKey
-	(*UsageResponse)(nil),       // 11: ostraka.v1.UsageResponse
-	(*VerifyRequest)(nil),       // 12: ostraka.v1.VerifyRequest
-	(*VerifyResponse)(nil),      // 13: ostraka.v1.VerifyResponse
-	(*VerifiedReplica)(nil),     // 14: ostraka.v1.VerifiedReplica
-	(*SlotDifference)(nil),      // 15: ostraka.v1.SlotDifference
-	(*NodeSpec)(nil),            // 16: ostraka.v1.NodeSpec
-	(*BootstrapRequest)(nil),    // 17: ostraka.v1.BootstrapRequest
-	(*BootstrapResponse)(nil),   // 18: ostraka.v1.BootstrapResponse
-	(*StatusRequest)(nil),       // 19: ostraka.v1.StatusRequest
-	(*NodeStatus)(nil),          // 20: ostraka.v1.NodeStatus
-	(*ReplicaStatus)(nil),       // 21: ostraka.v1.ReplicaStatus
-	(*ShardStatus)(nil),         // 22: ostraka.v1.ShardStatus
-	(*StatusResponse)(nil),      // 23: ostraka.v1.StatusResponse
-	(*MapRequest)(nil),          // 24: ostraka.v1.MapRequest
-	(*SlotRange)(nil),           // 25: ostraka.v1.SlotRange
-	(*MapReplica)(nil),          // 26: ostraka.v1.MapReplica
-	(*MapShard)(nil),            // 27: ostraka.v1.MapShard
-	(*MapNode)(nil),             // 28: ostraka.v1.MapNode
-	(*Map)(nil),                 // 29: ostraka.v1.Map
-	(*LeaderHint)(nil),          // 30: ostraka.v1.LeaderHint
-	(*MapResponse)(nil),         // 31: ostraka.v1.MapResponse
-	(*ReplaceRequest)(nil),      // 32: ostraka.v1.ReplaceRequest
-	(*ReplacedReplica)(nil),     // 33: ostraka.v1.ReplacedReplica
-	(*ReplaceResponse)(nil),     // 34: ostraka.v1.ReplaceResponse
+	(ClockDecision)(0),           // 0: ostraka.v1.ClockDecision
+	(*DecideClockRequest)(nil),   // 1: ostraka.v1.DecideClockRequest
+	(*DecideClockResponse)(nil),  // 2: ostraka.v1.DecideClockResponse
+	(*ConfigureRequest)(nil),     // 3: ostraka.v1.ConfigureRequest
+	(*ConfigureResponse)(nil),    // 4: ostraka.v1.ConfigureResponse
+	(*UpgradeRequest)(nil),       // 5: ostraka.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),      // 6: ostraka.v1.UpgradeResponse
+	(*UsageRequest)(nil),         // 7: ostraka.v1.UsageRequest
+	(*SlotUsage)(nil),            // 8: ostraka.v1.SlotUsage
+	(*HotKey)(nil),               // 9: ostraka.v1.HotKey
+	(*LargeKey)(nil),             // 10: ostraka.v1.LargeKey
+	(*UsageResponse)(nil),        // 11: ostraka.v1.UsageResponse
+	(*VerifyRequest)(nil),        // 12: ostraka.v1.VerifyRequest
+	(*VerifyResponse)(nil),       // 13: ostraka.v1.VerifyResponse
+	(*VerifiedReplica)(nil),      // 14: ostraka.v1.VerifiedReplica
+	(*SlotDifference)(nil),       // 15: ostraka.v1.SlotDifference
+	(*NodeSpec)(nil),             // 16: ostraka.v1.NodeSpec
+	(*BootstrapRequest)(nil),     // 17: ostraka.v1.BootstrapRequest
+	(*BootstrapResponse)(nil),    // 18: ostraka.v1.BootstrapResponse
+	(*StatusRequest)(nil),        // 19: ostraka.v1.StatusRequest
+	(*NodeStatus)(nil),           // 20: ostraka.v1.NodeStatus
+	(*ReplicaStatus)(nil),        // 21: ostraka.v1.ReplicaStatus
+	(*ShardStatus)(nil),          // 22: ostraka.v1.ShardStatus
+	(*StatusResponse)(nil),       // 23: ostraka.v1.StatusResponse
+	(*MapRequest)(nil),           // 24: ostraka.v1.MapRequest
+	(*SlotRange)(nil),            // 25: ostraka.v1.SlotRange
+	(*MapReplica)(nil),           // 26: ostraka.v1.MapReplica
+	(*MapShard)(nil),             // 27: ostraka.v1.MapShard
+	(*MapNode)(nil),              // 28: ostraka.v1.MapNode
+	(*Map)(nil),                  // 29: ostraka.v1.Map
+	(*LeaderHint)(nil),           // 30: ostraka.v1.LeaderHint
+	(*MapResponse)(nil),          // 31: ostraka.v1.MapResponse
+	(*ReplaceRequest)(nil),       // 32: ostraka.v1.ReplaceRequest
+	(*ReplacedReplica)(nil),      // 33: ostraka.v1.ReplacedReplica
+	(*ReplaceResponse)(nil),      // 34: ostraka.v1.ReplaceResponse
+	(*Balancing)(nil),            // 35: ostraka.v1.Balancing
+	(*Job)(nil),                  // 36: ostraka.v1.Job
+	(*ChangeRequest)(nil),        // 37: ostraka.v1.ChangeRequest
+	(*JobsRequest)(nil),          // 38: ostraka.v1.JobsRequest
+	(*CancelJobRequest)(nil),     // 39: ostraka.v1.CancelJobRequest
+	(*SetBalancingRequest)(nil),  // 40: ostraka.v1.SetBalancingRequest
+	(*ObserveRequest)(nil),       // 41: ostraka.v1.ObserveRequest
+	(*ChangeResponse)(nil),       // 42: ostraka.v1.ChangeResponse
+	(*JobsResponse)(nil),         // 43: ostraka.v1.JobsResponse
+	(*CancelJobResponse)(nil),    // 44: ostraka.v1.CancelJobResponse
+	(*SetBalancingResponse)(nil), // 45: ostraka.v1.SetBalancingResponse
+	(*ObserveResponse)(nil),      // 46: ostraka.v1.ObserveResponse
 }
 var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	0,  // 0: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
@@ -2812,36 +2878,49 @@ var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	21, // 7: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
 	20, // 8: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
 	22, // 9: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
-	25, // 10: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
-	26, // 11: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
-	28, // 12: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
-	27, // 13: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
-	29, // 14: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
-	30, // 15: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
-	33, // 16: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
-	17, // 17: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
-	19, // 18: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
-	24, // 19: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
-	32, // 20: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
-	12, // 21: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
-	7,  // 22: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
-	5,  // 23: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
-	3,  // 24: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	1,  // 25: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
-	18, // 26: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
-	23, // 27: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
-	31, // 28: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
-	34, // 29: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
-	13, // 30: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
-	11, // 31: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
-	6,  // 32: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
-	4,  // 33: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	2,  // 34: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
-	26, // [26:35] is the sub-list for method output_type
-	17, // [17:26] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	22, // 10: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
+	35, // 11: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
+	36, // 12: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
+	25, // 13: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
+	26, // 14: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
+	28, // 15: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
+	27, // 16: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
+	29, // 17: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
+	30, // 18: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
+	33, // 19: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
+	17, // 20: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
+	19, // 21: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
+	24, // 22: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
+	32, // 23: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
+	12, // 24: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
+	7,  // 25: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
+	5,  // 26: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
+	3,  // 27: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
+	1,  // 28: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	37, // 29: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
+	38, // 30: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
+	39, // 31: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
+	40, // 32: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
+	41, // 33: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
+	18, // 34: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
+	23, // 35: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
+	31, // 36: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
+	34, // 37: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
+	13, // 38: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
+	11, // 39: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
+	6,  // 40: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
+	4,  // 41: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
+	2,  // 42: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	42, // 43: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
+	43, // 44: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
+	44, // 45: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
+	45, // 46: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
+	46, // 47: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
+	34, // [34:48] is the sub-list for method output_type
+	20, // [20:34] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_admin_proto_init() }
@@ -2849,6 +2928,7 @@ func file_ostraka_v1_admin_proto_init() {
 	if File_ostraka_v1_admin_proto != nil {
 		return
 	}
+	file_ostraka_v1_jobs_proto_init()
 	file_ostraka_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -413,7 +413,12 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Cluster_DecideClock_FullMethodName = "/ostraka.v1.Cluster/DecideClock"
+	Cluster_DecideClock_FullMethodName  = "/ostraka.v1.Cluster/DecideClock"
+	Cluster_Change_FullMethodName       = "/ostraka.v1.Cluster/Change"
+	Cluster_Jobs_FullMethodName         = "/ostraka.v1.Cluster/Jobs"
+	Cluster_CancelJob_FullMethodName    = "/ostraka.v1.Cluster/CancelJob"
+	Cluster_SetBalancing_FullMethodName = "/ostraka.v1.Cluster/SetBalancing"
+	Cluster_Observe_FullMethodName      = "/ostraka.v1.Cluster/Observe"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -425,6 +430,17 @@ const (
 type ClusterClient interface {
 	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
 	DecideClock(ctx context.Context, in *DecideClockRequest, opts ...grpc.CallOption) (*DecideClockResponse, error)
+	// Change starts a job that changes the cluster's nodes, shards or replicas, and returns without waiting for it. It is
+	// safe to repeat: the same change joins the job that is under way, and starts none where there is nothing to do.
+	Change(ctx context.Context, in *ChangeRequest, opts ...grpc.CallOption) (*ChangeResponse, error)
+	// Jobs lists the unfinished jobs and the last finished ones.
+	Jobs(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error)
+	// CancelJob asks a job to stop. Slots and replicas that have moved stay where they are.
+	CancelJob(ctx context.Context, in *CancelJobRequest, opts ...grpc.CallOption) (*CancelJobResponse, error)
+	// SetBalancing changes the settings of the balancer and of jobs.
+	SetBalancing(ctx context.Context, in *SetBalancingRequest, opts ...grpc.CallOption) (*SetBalancingResponse, error)
+	// Observe returns what the meta leader needs to know of the answering node to plan. Nodes call it on each other.
+	Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (*ObserveResponse, error)
 }
 
 type clusterClient struct {
@@ -445,6 +461,56 @@ func (c *clusterClient) DecideClock(ctx context.Context, in *DecideClockRequest,
 	return out, nil
 }
 
+func (c *clusterClient) Change(ctx context.Context, in *ChangeRequest, opts ...grpc.CallOption) (*ChangeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeResponse)
+	err := c.cc.Invoke(ctx, Cluster_Change_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) Jobs(ctx context.Context, in *JobsRequest, opts ...grpc.CallOption) (*JobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(JobsResponse)
+	err := c.cc.Invoke(ctx, Cluster_Jobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) CancelJob(ctx context.Context, in *CancelJobRequest, opts ...grpc.CallOption) (*CancelJobResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelJobResponse)
+	err := c.cc.Invoke(ctx, Cluster_CancelJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) SetBalancing(ctx context.Context, in *SetBalancingRequest, opts ...grpc.CallOption) (*SetBalancingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetBalancingResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetBalancing_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (*ObserveResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ObserveResponse)
+	err := c.cc.Invoke(ctx, Cluster_Observe_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -454,6 +520,17 @@ func (c *clusterClient) DecideClock(ctx context.Context, in *DecideClockRequest,
 type ClusterServer interface {
 	// DecideClock decides the steps of shard time that wait for an operator: see ShardStatus.clock_step_ms.
 	DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error)
+	// Change starts a job that changes the cluster's nodes, shards or replicas, and returns without waiting for it. It is
+	// safe to repeat: the same change joins the job that is under way, and starts none where there is nothing to do.
+	Change(context.Context, *ChangeRequest) (*ChangeResponse, error)
+	// Jobs lists the unfinished jobs and the last finished ones.
+	Jobs(context.Context, *JobsRequest) (*JobsResponse, error)
+	// CancelJob asks a job to stop. Slots and replicas that have moved stay where they are.
+	CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error)
+	// SetBalancing changes the settings of the balancer and of jobs.
+	SetBalancing(context.Context, *SetBalancingRequest) (*SetBalancingResponse, error)
+	// Observe returns what the meta leader needs to know of the answering node to plan. Nodes call it on each other.
+	Observe(context.Context, *ObserveRequest) (*ObserveResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -466,6 +543,21 @@ type UnimplementedClusterServer struct{}
 
 func (UnimplementedClusterServer) DecideClock(context.Context, *DecideClockRequest) (*DecideClockResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DecideClock not implemented")
+}
+func (UnimplementedClusterServer) Change(context.Context, *ChangeRequest) (*ChangeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Change not implemented")
+}
+func (UnimplementedClusterServer) Jobs(context.Context, *JobsRequest) (*JobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Jobs not implemented")
+}
+func (UnimplementedClusterServer) CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelJob not implemented")
+}
+func (UnimplementedClusterServer) SetBalancing(context.Context, *SetBalancingRequest) (*SetBalancingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetBalancing not implemented")
+}
+func (UnimplementedClusterServer) Observe(context.Context, *ObserveRequest) (*ObserveResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Observe not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -506,6 +598,96 @@ func _Cluster_DecideClock_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Change_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Change(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Change_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Change(ctx, req.(*ChangeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_Jobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(JobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Jobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Jobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Jobs(ctx, req.(*JobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_CancelJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelJobRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).CancelJob(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_CancelJob_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).CancelJob(ctx, req.(*CancelJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_SetBalancing_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetBalancingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetBalancing(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetBalancing_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetBalancing(ctx, req.(*SetBalancingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_Observe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ObserveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Observe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Observe_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Observe(ctx, req.(*ObserveRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -516,6 +698,26 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DecideClock",
 			Handler:    _Cluster_DecideClock_Handler,
+		},
+		{
+			MethodName: "Change",
+			Handler:    _Cluster_Change_Handler,
+		},
+		{
+			MethodName: "Jobs",
+			Handler:    _Cluster_Jobs_Handler,
+		},
+		{
+			MethodName: "CancelJob",
+			Handler:    _Cluster_CancelJob_Handler,
+		},
+		{
+			MethodName: "SetBalancing",
+			Handler:    _Cluster_SetBalancing_Handler,
+		},
+		{
+			MethodName: "Observe",
+			Handler:    _Cluster_Observe_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
