@@ -17,7 +17,7 @@ const toldMax = 10 * time.Second
 // CheckContents holds what a quiet cluster has, after End or while the load has a Rest, against what the clients saw, and says what it read: all, or the
 // counters and the unique keys that are new since the last time. An error means that it could not be read.
 func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err error) {
-	c, err := client.New(ctx, l.cfg.Endpoints, client.WithDialer(l.cfg.Dial))
+	c, err := client.New(ctx, l.cfg.addresses(), client.WithDialer(l.cfg.Dial))
 	if err != nil {
 		return "", err
 	}
@@ -41,6 +41,9 @@ func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err er
 	if !all {
 		return fmt.Sprintf("%d changes watched", changes), nil
 	}
+	if err := l.uniques.checkScan(ctx, c, l.report); err != nil {
+		return "", err
+	}
 	for _, s := range l.sets {
 		var joined strings.Builder
 		for _, key := range s.keys() {
@@ -52,8 +55,9 @@ func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err er
 		}
 		s.check(joined.String(), func(format string, args ...any) { l.report("%s: %s", s.key, fmt.Sprintf(format, args...)) })
 	}
-	return fmt.Sprintf("%d acknowledged unique writes, %d counters and %d sets read back; %d changes watched, watches restarted %d times",
-		len(l.uniques.acknowledged), len(l.counters), len(l.sets), changes, anew), nil
+	return fmt.Sprintf("%d acknowledged unique writes, %d counters and %d sets read back; %d scans complete; "+
+		"%d changes watched, watches restarted %d times",
+		len(l.uniques.acknowledged), len(l.counters), len(l.sets), l.Scans(), changes, anew), nil
 }
 
 func (l *Load) checkCounter(ctx context.Context, c *client.Client, i int) error {

@@ -14,6 +14,8 @@
 //	ttls        keys with a TTL: they expire neither early nor late, over restarts too, and never come back
 //	locks       a short-lived one in each period, with a key beside it that takes writes from its holder alone: checked as the registers are. Tokens
 //	            rise, every write finds the one before it, and whoever has lost the lock or given it back is refused
+//	scans       keys that come and go, scanned in small pages: each that exists is returned once, and no deleted one; a
+//	            read with the token of a write finds it at any replica
 //	watches     of the unique keys and the sets: see watching
 //	probes      one key in many slots each, written all the time, to measure how long writes stand still
 //

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,12 +23,16 @@ type Crowd struct {
 	Probes int
 	// Pinned read from one node each, so many from every node, whatever else they hear of: they find leaders that are none any more.
 	Pinned int
+	// Scans each keep some keys of their own, and scan them.
+	Scans int
 }
 
 // Full is a crowd for a cluster of real processes.
-var Full = Crowd{Registers: 8, Banks: 3, Counters: 3, Sets: 3, Lives: 2, Locks: 3, Probes: 48, Pinned: 3}
+var Full = Crowd{Registers: 8, Banks: 3, Counters: 3, Sets: 3, Lives: 2, Locks: 3, Probes: 48, Pinned: 3, Scans: 2}
 
-func (c *Crowd) workers() int { return c.Registers + c.Banks + c.Counters + c.Sets + c.Lives + c.Locks }
+func (c *Crowd) workers() int {
+	return c.Registers + c.Banks + c.Counters + c.Sets + c.Lives + c.Locks + c.Scans
+}
 
 // ProbeEvery is how long probes pause between two writes.
 const ProbeEvery = 50 * time.Millisecond
@@ -60,7 +65,15 @@ type Config struct {
 	// ChecksLate leaves the histories to CheckHistories. A verdict's deadline is in real time, so in a bubble of virtual time there is none:
 	// then they are checked when it has ended.
 	ChecksLate bool
+	// Spares are the addresses of nodes that may join later.
+	Spares []string
+	// Faultless says that no faults are injected. Calls then get a long timeout, and one that fails is a violation, as is
+	// a watch that has to start again. Crowd.Pinned must be 0.
+	Faultless bool
 }
+
+// addresses are those of all nodes that are or may become members.
+func (c *Config) addresses() []string { return slices.Concat(c.Endpoints, c.Spares) }
 
 // Load is the clients of a run. Its methods are for one goroutine.
 type Load struct {
@@ -75,6 +88,7 @@ type Load struct {
 
 	pace                   *rate.Limiter
 	done, unknown, refused atomic.Int64
+	scans                  atomic.Int64
 	// extra is how many more workers write at full speed.
 	extra        sync.WaitGroup
 	stopOverload context.CancelFunc
@@ -100,6 +114,8 @@ const (
 	overloadWorkers = 600
 	// callTimeout is short, so that clients meet unknown outcomes and go on.
 	callTimeout = 3 * time.Second
+	// faultlessTimeout is long, so that a slow machine fails no call.
+	faultlessTimeout = time.Minute
 	// pinnedTimeout is shorter than an election takes: so whenever a leader wakes up, there are reads under way that began after the next one's writes.
 	pinnedTimeout = 300 * time.Millisecond
 )
@@ -132,7 +148,7 @@ func New(ctx context.Context, cfg Config) (*Load, error) {
 		clients = min(clients, cfg.ClientsMax)
 	}
 	for range clients {
-		c, err := client.New(ctx, cfg.Endpoints, client.WithDialer(cfg.Dial))
+		c, err := client.New(ctx, cfg.addresses(), client.WithDialer(cfg.Dial))
 		if err != nil {
 			l.Close()
 			return nil, err
@@ -195,11 +211,14 @@ func (l *Load) Begin() {
 	for range l.cfg.Crowd.Lives {
 		worker(l.ttlWorker())
 	}
+	for range l.cfg.Crowd.Scans {
+		worker(l.scanWorker())
+	}
 	watching, unwatch := context.WithCancel(context.WithoutCancel(l.ctx))
 	l.unwatch = unwatch
 	for i, prefix := range watched {
 		c := l.clients[i%len(l.clients)]
-		w := newWatching(prefix, func(key string) uint32 { return uint32(c.ShardOf([]byte(key))) })
+		w := newWatching(prefix)
 		l.watching = append(l.watching, w)
 		l.watchers.Go(func() { w.run(watching, l, c) })
 	}
@@ -243,7 +262,14 @@ func (l *Load) Checked() int64 { return l.periods.checkedOperations() }
 func (l *Load) CheckHistories() { l.periods.checkAll() }
 
 // call runs one operation; it goes on when the load is stopped, so that its outcome is seen.
-func (l *Load) call(do func(ctx context.Context) error) outcome { return l.callWithin(callTimeout, do) }
+func (l *Load) call(do func(ctx context.Context) error) outcome { return l.callWithin(l.timeout(), do) }
+
+func (l *Load) timeout() time.Duration {
+	if l.cfg.Faultless {
+		return faultlessTimeout
+	}
+	return callTimeout
+}
 
 func (l *Load) callWithin(timeout time.Duration, do func(ctx context.Context) error) outcome {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
@@ -253,6 +279,9 @@ func (l *Load) callWithin(timeout time.Duration, do func(ctx context.Context) er
 	switch {
 	case err == nil, errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrConditionNotMet), errors.Is(err, client.ErrNotInteger):
 		return acknowledged
+	case l.cfg.Faultless:
+		l.report("a call failed although there was no fault: %v", err)
+		return unknown
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		l.unknown.Add(1)
 		return unknown

@@ -43,9 +43,12 @@ func (p *probes) run(l *Load, c *client.Client) {
 func (p *probes) probe(l *Load, c *client.Client, i int) error {
 	l.rest.enter()
 	defer l.rest.leave()
-	ctx, cancel := context.WithTimeout(l.ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(l.ctx, l.timeout())
 	defer cancel()
 	_, err := c.Set(ctx, probeKey(i), []byte("v"))
+	if err != nil && l.cfg.Faultless && l.ctx.Err() == nil {
+		l.report("a write failed although there was no fault: %v", err)
+	}
 	return err
 }
 

@@ -107,7 +107,9 @@ type uniques struct {
 }
 
 type written struct {
-	value   string
+	value string
+	// shard applied the write at version. The key may have moved since.
+	shard   uint32
 	version uint64
 }
 
@@ -117,12 +119,35 @@ func (l *Load) unique(c *client.Client, id, n int) {
 	if l.call(func(ctx context.Context) (err error) {
 		got, err = c.Set(ctx, []byte(key), []byte(value))
 		return err
-	}) == acknowledged {
-		l.uniques.mu.Lock()
-		defer l.uniques.mu.Unlock()
-		l.uniques.acknowledged[key] = written{value, got.Version}
-		l.uniques.fresh = append(l.uniques.fresh, key)
+	}) != acknowledged {
+		return
 	}
+	shard, err := shardOfWrite(got.Token())
+	if err != nil {
+		l.report("%s: %v", key, err)
+	}
+	l.uniques.mu.Lock()
+	defer l.uniques.mu.Unlock()
+	l.uniques.acknowledged[key] = written{value, shard, got.Version}
+	l.uniques.fresh = append(l.uniques.fresh, key)
+}
+
+// checkScan requires one scan to return them all.
+func (u *uniques) checkScan(ctx context.Context, c *client.Client, report func(string, ...any)) error {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	missing := maps.Clone(u.acknowledged)
+	for item, err := range c.Scan(ctx, client.Prefix([]byte(uniquePrefix)), client.KeysOnly()) {
+		if err != nil {
+			return err
+		}
+		delete(missing, string(item.Key))
+	}
+	if len(missing) > 0 {
+		report("a scan missed %d of %d acknowledged writes, %s among them", len(missing), len(u.acknowledged),
+			slices.Min(slices.Collect(maps.Keys(missing))))
+	}
+	return nil
 }
 
 // check reads them back: all, or those that were not yet.

@@ -2,10 +2,8 @@ package workload
 
 import (
 	"context"
-	"encoding/base64"
-	"encoding/binary"
 	"errors"
-	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,11 +16,9 @@ import (
 // begins anew where it is told to. Nothing else than what lies between there and where it had come, shard by shard, may be missing.
 type watching struct {
 	prefix string
-	// shardOf is the client's.
-	shardOf func(key string) uint32
 
 	mu sync.Mutex
-	// versions are the newest seen of each key, unless there was a gap since; seen counts the changes of unique keys.
+	// versions are the newest seen of each key; seen counts the changes of unique keys.
 	versions map[string]uint64
 	seen     map[string]int
 	// gaps begin with what was there before the watch began.
@@ -37,20 +33,22 @@ type gap struct {
 	after, to uint64
 }
 
+func (g gap) has(version uint64) bool { return g.after < version && version <= g.to }
+
 const uniquePrefix = "unique-"
 
 // watched are the prefixes that are followed.
 var watched = []string{uniquePrefix, "set-"}
 
-func newWatching(prefix string, shardOf func(key string) uint32) *watching {
-	return &watching{prefix: prefix, shardOf: shardOf, versions: make(map[string]uint64), seen: make(map[string]int)}
+func newWatching(prefix string) *watching {
+	return &watching{prefix: prefix, versions: make(map[string]uint64), seen: make(map[string]int)}
 }
 
 // run follows the prefix until ctx ends.
 func (w *watching) run(ctx context.Context, l *Load, c *client.Client) {
 	var from []client.WatchOption
 	for ctx.Err() == nil {
-		begun, cancel := context.WithTimeout(ctx, callTimeout)
+		begun, cancel := context.WithTimeout(ctx, l.timeout())
 		watch, err := c.Watch(begun, client.Prefix([]byte(w.prefix)), from...)
 		cancel()
 		if err != nil {
@@ -65,7 +63,7 @@ func (w *watching) run(ctx context.Context, l *Load, c *client.Client) {
 		watch.Close()
 		var compacted *client.CompactedError
 		switch {
-		case errors.As(err, &compacted):
+		case errors.As(err, &compacted) && !l.cfg.Faultless:
 			w.skip(l, token, compacted.Restart)
 			token = compacted.Restart
 		case ctx.Err() == nil:
@@ -95,7 +93,7 @@ func (w *watching) note(change *client.Change, report func(string, ...any)) {
 	switch {
 	case known && change.Version <= last:
 		report("a watch delivered version %d of %s after version %d", change.Version, key, last)
-	case known && (change.Previous == nil || change.Previous.Version != last):
+	case known && (change.Previous == nil || change.Previous.Version != last && !w.skipped(change.Previous.Version)):
 		report("a watch delivered version %d of %s, whose predecessor is %+v, after version %d", change.Version, key, change.Previous, last)
 	}
 	w.versions[key] = change.Version
@@ -121,52 +119,20 @@ func (w *watching) gapped(after, until map[uint32]uint64) {
 	if len(after) > 0 {
 		w.anew++
 	}
-	jumped := make(map[uint32]bool)
 	for shard, to := range until {
 		if to > after[shard] {
 			w.gaps = append(w.gaps, gap{shard, after[shard], to})
-			jumped[shard] = true
 		}
 	}
-	for key := range w.versions {
-		if jumped[w.shardOf(key)] {
-			delete(w.versions, key)
-		}
-	}
-}
-
-// versionsOf says how far a watch has come in each shard. To others a token is opaque; here it alone tells what a watch is excused from.
-func versionsOf(token client.Token) (map[uint32]uint64, error) {
-	versions := make(map[uint32]uint64)
-	if token == "" {
-		return versions, nil
-	}
-	b, err := base64.RawURLEncoding.DecodeString(string(token))
-	const head, tail = 1 + 8, 4 // as client/token.go has it
-	if err != nil || len(b) < head+tail || b[0] != 1 {
-		return nil, fmt.Errorf("the token %q is not of format 1", token)
-	}
-	for rest := b[head : len(b)-tail]; len(rest) > 0; {
-		var fields [3]uint64 // shard, version, index
-		for i := range fields {
-			value, n := binary.Uvarint(rest)
-			if n <= 0 {
-				return nil, fmt.Errorf("the token %q is truncated", token)
-			}
-			fields[i], rest = value, rest[n:]
-		}
-		versions[uint32(fields[0])] = fields[1]
-	}
-	return versions, nil
 }
 
 func (w *watching) excused(shard uint32, version uint64) bool {
-	for _, g := range w.gaps {
-		if g.shard == shard && version > g.after && version <= g.to {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(w.gaps, func(g gap) bool { return g.shard == shard && g.has(version) })
+}
+
+// skipped is excused for a version whose shard is not known: its key may have moved.
+func (w *watching) skipped(version uint64) bool {
+	return slices.ContainsFunc(w.gaps, func(g gap) bool { return g.has(version) })
 }
 
 // missing counts the acknowledged unique writes that were not told of, and names one.
@@ -176,7 +142,7 @@ func (w *watching) missing(u *uniques) (count int, one string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for key, written := range u.acknowledged {
-		if w.seen[key] == 0 && !w.excused(w.shardOf(key), written.version) {
+		if w.seen[key] == 0 && !w.excused(written.shard, written.version) {
 			count++
 			one = key
 		}
@@ -193,7 +159,7 @@ func (w *watching) check(ctx context.Context, l *Load) (changes int64, anew int)
 			break
 		}
 		if ctx.Err() != nil {
-			l.report("a watch missed %d acknowledged writes, %s among them", count, one)
+			l.report("a watch missed %d acknowledged writes, %s among them: %+v", count, one, l.uniques.acknowledged[one])
 			break
 		}
 		pauseFor(ctx, 50*time.Millisecond)

@@ -10,7 +10,7 @@ import (
 
 // Of what was acknowledged, only what lies in a watch's gaps may be missing.
 func TestWatchesMustTellAll(t *testing.T) {
-	w := newWatching(uniquePrefix, func(key string) uint32 { return uint32(key[len(uniquePrefix)] - '0') })
+	w := newWatching(uniquePrefix)
 	u := &uniques{acknowledged: make(map[string]written)}
 	told := func(key string, version uint64, previous *client.Value) (bad violations) {
 		w.note(&client.Change{Kind: client.ChangeSet, Key: []byte(key), Version: version, Previous: previous}, bad.report)
@@ -23,9 +23,9 @@ func TestWatchesMustTellAll(t *testing.T) {
 		}
 	}
 	w.gapped(nil, map[uint32]uint64{1: 10, 2: 20})
-	u.acknowledged["unique-1-before"] = written{version: 10}
+	u.acknowledged["unique-1-before"] = written{shard: 1, version: 10}
 	missing("")
-	u.acknowledged["unique-1-after"] = written{version: 11}
+	u.acknowledged["unique-1-after"] = written{shard: 1, version: 11}
 	missing("unique-1-after")
 	told("unique-1-after", 11, nil)
 	missing("")
@@ -33,12 +33,12 @@ func TestWatchesMustTellAll(t *testing.T) {
 	// Shard 1 has a gap now, and shard 2 has none.
 	told("unique-2-twice", 21, nil)
 	w.gapped(map[uint32]uint64{1: 11, 2: 21}, map[uint32]uint64{1: 15, 2: 21})
-	u.acknowledged["unique-1-lost"] = written{version: 15}
+	u.acknowledged["unique-1-lost"] = written{shard: 1, version: 15}
 	missing("")
-	u.acknowledged["unique-2-lost"] = written{version: 22}
+	u.acknowledged["unique-2-lost"] = written{shard: 2, version: 22}
 	missing("unique-2-lost")
 	delete(u.acknowledged, "unique-2-lost")
-	u.acknowledged["unique-1-later"] = written{version: 16}
+	u.acknowledged["unique-1-later"] = written{shard: 1, version: 16}
 	missing("unique-1-later")
 	if bad := told("unique-1-after", 17, &client.Value{Version: 13}); len(bad) != 0 {
 		t.Errorf("after a gap: %q", bad)
@@ -67,6 +67,9 @@ func TestTokensAreRead(t *testing.T) {
 		versions, err := versionsOf(watch.Token())
 		if shard := uint32(c.ShardOf([]byte(key))); err != nil || versions[shard] != set.Version {
 			t.Errorf("after version %d of shard %d: %v, %v", set.Version, shard, versions, err)
+		}
+		if shard, err := shardOfWrite(set.Token()); err != nil || shard != uint32(c.ShardOf([]byte(key))) {
+			t.Errorf("the write of %s names shard %d: %v", key, shard, err)
 		}
 	}
 	for _, token := range []client.Token{"?", "AQ", watch.Token()[:20]} {

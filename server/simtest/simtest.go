@@ -177,7 +177,7 @@ func (w *world) open(ctx context.Context) error {
 	}
 	if err == nil {
 		w.load, err = workload.New(ctx, workload.Config{Endpoints: endpoints, Seed: w.opts.Seed, Dial: w.network.Host(clientsHost).Dial, DialPinned: w.network.Host(readersHost).Dial,
-			Crowd:      workload.Crowd{Registers: 8, Banks: 2, Counters: 1, Sets: 1, Lives: 1, Locks: 2, Probes: 6, Pinned: 1},
+			Crowd:      workload.Crowd{Registers: 8, Banks: 2, Counters: 1, Sets: 1, Lives: 1, Locks: 2, Probes: 6, Pinned: 1, Scans: 1},
 			ClientsMax: clientsMax,
 			Beat:       200 * time.Millisecond, ProbeEvery: time.Second, Report: w.violation, Artefacts: w.opts.Artefacts, ChecksLate: true})
 	}
