@@ -208,10 +208,8 @@ func (h *holder) relay(signals <-chan os.Signal, stop <-chan struct{}) {
 		case <-stop:
 			return
 		case s := <-signals:
-			h.link.send(order{Signal: s.(syscall.Signal), GroupHasIt: w.stop()})
-			if h.sharesGroup {
-				w.start()
-			}
+			received := s.(syscall.Signal)
+			h.link.send(order{Signal: received, GroupHasIt: h.sharesGroup && w.saw(received)})
 		case <-lost:
 			lost = nil
 			if soon := time.Now().Add(h.command.Warning); soon.Before(h.lease.Deadline()) {

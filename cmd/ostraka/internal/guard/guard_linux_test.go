@@ -354,27 +354,38 @@ func TestPagerReadsTheTerminal(t *testing.T) {
 	j.expectResult(Result{})
 }
 
+// Ctrl-C reaches the command directly, and a signal to the holder alone must still be forwarded. The holder is stopped
+// so that it finds both at once. It then takes them in any order, most often by number: SIGHUP, SIGINT, SIGUSR1.
 func TestCtrlCArrivesOnce(t *testing.T) {
-	j := newJob(t, `trap 'echo int >>signals' INT; trap 'exit 0' USR1; echo $$ >command; while :; do sleep 0.05; done`)
-	j.startHolder(true)
-	j.pid("command")
-	j.await("the witness", func() bool {
-		for _, p := range descendants(nil) {
-			if line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.pid)); p.group == j.pid("holder") &&
-				strings.Contains(string(line), "read line") {
-				return true
-			}
+	for _, last := range []syscall.Signal{syscall.SIGHUP, syscall.SIGUSR1} {
+		t.Run("with "+last.String(), func(t *testing.T) {
+			j := newJob(t, `trap 'echo int >>signals' INT; trap 'echo yes >other' HUP USR1; trap 'exit 0' TERM
+echo $$ >command; while :; do sleep 0.05; done`)
+			j.startHolder(true)
+			j.pid("command")
+			j.await("the witness", j.hasWitness)
+			j.send(syscall.SIGSTOP, "holder")
+			j.await("the holder to stop", func() bool { return j.stopped("holder") })
+			j.press("\x03")
+			j.awaitFile("signals")
+			j.send(last, "holder")
+			j.send(syscall.SIGCONT, "holder")
+			j.awaitFile("other")
+			j.send(syscall.SIGTERM, "holder")
+			j.expectResult(Result{})
+			j.expect("signals", "int")
+		})
+	}
+}
+
+func (j *job) hasWitness() bool {
+	for _, p := range descendants(nil) {
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.pid))
+		if p.group == j.pid("holder") && strings.Contains(string(line), "read line") {
+			return true
 		}
-		return false
-	})
-	j.send(syscall.SIGSTOP, "holder") // two signals at once would be merged
-	j.await("the holder to stop", func() bool { return j.stopped("holder") })
-	j.press("\x03")
-	j.awaitFile("signals")
-	j.send(syscall.SIGCONT, "holder")
-	j.send(syscall.SIGUSR1, "holder")
-	j.expectResult(Result{})
-	j.expect("signals", "int")
+	}
+	return false
 }
 
 func TestWaitsForWhatTheCommandLeaves(t *testing.T) {

@@ -1,10 +1,13 @@
 package guard
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"syscall"
 )
 
@@ -39,28 +42,53 @@ func notify(c chan<- os.Signal, signals ...os.Signal) {
 }
 
 // witness tells a signal to the holder's whole process group, such as Ctrl-C, from a signal to the holder alone; Go
-// does not report a signal's sender. It is an idle member of the group that exits on a forwarded signal.
-// If it can't be started, the command gets a signal to the group twice.
+// does not report a signal's sender. It is an idle shell in the group that exits on a forwarded signal, and says which.
+// While there is none, the command gets a signal to the group twice.
 type witness struct {
 	shell *exec.Cmd
 	stdin io.Closer
+	// seen are signals to the group that the holder has yet to handle. It gets signals in no particular order, so it
+	// may first handle a later one that was sent to it alone.
+	seen map[syscall.Signal]bool
 }
 
 func (w *witness) start() {
-	shell := exec.Command("/bin/sh", "-c", `trap 'exit 1' HUP INT QUIT TERM USR1 USR2; read line; exit 0`)
+	var script strings.Builder
+	for _, s := range forwarded {
+		fmt.Fprintf(&script, "trap 'exit %[1]d' %[1]d; ", s)
+	}
+	shell := exec.Command("/bin/sh", "-c", script.String()+"read line; exit 0")
 	if stdin, err := shell.StdinPipe(); err == nil && shell.Start() == nil {
 		w.shell, w.stdin = shell, stdin
 	}
 }
 
-// stop ends the witness and reports whether it has received a signal.
-func (w *witness) stop() (signalled bool) {
-	if w.shell == nil {
-		return false
+// saw reports whether a signal that the holder has received went to the whole group.
+func (w *witness) saw(s syscall.Signal) bool {
+	if w.seen == nil {
+		w.seen = make(map[syscall.Signal]bool)
 	}
-	w.stdin.Close()
-	_ = w.shell.Process.Signal(syscall.SIGCONT) // it may have been stopped with the group
-	signalled = w.shell.Wait() != nil
+	w.seen[w.stop()] = true
+	w.start()
+	defer delete(w.seen, s)
+	return w.seen[s]
+}
+
+// stop ends the shell and returns the signal that it has received, or 0.
+func (w *witness) stop() syscall.Signal {
+	shell := w.shell
+	if shell == nil {
+		return 0
+	}
 	w.shell = nil
-	return signalled
+	w.stdin.Close()
+	_ = shell.Process.Signal(syscall.SIGCONT) // it may have been stopped with the group
+	exit, ok := errors.AsType[*exec.ExitError](shell.Wait())
+	if !ok {
+		return 0
+	}
+	if status := exit.Sys().(syscall.WaitStatus); status.Signaled() { // before it had set its traps
+		return status.Signal()
+	}
+	return syscall.Signal(exit.ExitCode())
 }
