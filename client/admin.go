@@ -18,6 +18,7 @@ type Admin struct {
 	cfg       config
 	endpoints []string
 	pool      *pool
+	members   members
 }
 
 // NewAdmin returns an Admin for these endpoints, written as for [New]. It connects on first use. Errors: [ErrInvalid],
@@ -290,6 +291,14 @@ type Status struct {
 	Eviction Eviction      `json:"eviction,omitempty"`
 	Nodes    []NodeStatus  `json:"nodes"`
 	Shards   []ShardStatus `json:"shards"`
+	// RetiredShards have given up their slots. They stay for an hour, to answer retries and watches.
+	RetiredShards []ShardStatus `json:"retired_shards,omitempty"`
+	// Replicas is how many replicas each shard should have, and Balancing has the settings of jobs. Both are missing if
+	// the node is not bootstrapped or of an older build.
+	Replicas  int        `json:"replicas,omitempty"`
+	Balancing *Balancing `json:"balancing,omitempty"`
+	// Jobs are the unfinished jobs.
+	Jobs []Job `json:"jobs,omitempty"`
 }
 
 // NodeStatus is one node's state.
@@ -301,7 +310,8 @@ type NodeStatus struct {
 	//   - "starting": the node is reading its log;
 	//   - "blank": it is not bootstrapped;
 	//   - "adopting": a bootstrap is in progress;
-	//   - "superseded": the node has since rejoined with an empty data directory, so this process's data is obsolete.
+	//   - "superseded": the node has since rejoined with an empty data directory, so this process's data is obsolete;
+	//   - "removed": it was taken out of the cluster.
 	State       string `json:"state"`
 	Zone        string `json:"zone,omitempty"`
 	Build       string `json:"build,omitempty"`
@@ -320,6 +330,8 @@ type NodeStatus struct {
 	MemoryBytes      uint64 `json:"memory_bytes,omitempty"`
 	MemoryLimitBytes uint64 `json:"memory_limit_bytes,omitempty"`
 	MemoryOver       bool   `json:"memory_over,omitempty"`
+	// Leaving reports that the node is being removed.
+	Leaving bool `json:"leaving,omitempty"`
 }
 
 // ShardStatus is one shard's state. Leader, Term, Keys and Bytes are as its leader reports them.
@@ -375,6 +387,16 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 		Eviction:    Eviction(p.GetEviction()),
 		Nodes:       []NodeStatus{},
 		Shards:      []ShardStatus{},
+		Replicas:    int(p.GetReplicas()),
+	}
+	if p.GetBalancing() != nil {
+		s.Balancing = new(balancingFromProto(p.GetBalancing()))
+	}
+	for _, job := range p.GetJobs() {
+		s.Jobs = append(s.Jobs, jobFromProto(job))
+	}
+	for _, sh := range p.GetRetiredShards() {
+		s.RetiredShards = append(s.RetiredShards, shardStatusFromProto(sh))
 	}
 	for _, n := range p.GetNodes() {
 		s.Nodes = append(s.Nodes, NodeStatus{
@@ -396,6 +418,8 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 			MemoryBytes:      n.GetMemoryBytes(),
 			MemoryLimitBytes: n.GetMemoryLimitBytes(),
 			MemoryOver:       n.GetMemoryOver(),
+
+			Leaving: n.GetLeaving(),
 		})
 	}
 	for _, sh := range p.GetShards() {
