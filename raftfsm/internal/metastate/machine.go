@@ -35,6 +35,12 @@ type ClusterState struct {
 	Eviction Eviction
 	// Moves are the moves of slots that are under way, in order of ID.
 	Moves []Move
+	// Settings, Jobs, Retired and NextShard belong to the planner. Jobs are in order of ID, and the newest is kept.
+	Settings Settings
+	Jobs     []Job
+	Retired  []Retirement
+	// NextShard is above the ID of every shard that has left the map, so that none is used again.
+	NextShard shard.ID
 }
 
 // FormatLevel is the highest level this build reads and writes.
@@ -123,12 +129,17 @@ type stateRecord struct {
 	NextReplica shard.ReplicaID `msgpack:"r"`
 	Eviction    Eviction        `msgpack:"v,omitempty"`
 	Moves       []Move          `msgpack:"o,omitempty"`
+	Settings    Settings        `msgpack:"b,omitempty"`
+	Jobs        []Job           `msgpack:"j,omitempty"`
+	Retired     []Retirement    `msgpack:"d,omitempty"`
+	NextShard   shard.ID        `msgpack:"h,omitempty"`
 }
 
 func recordOf(s *ClusterState, index uint64) *stateRecord {
 	return &stateRecord{Format: metaFormat, Index: index, ClusterID: s.ClusterID, FormatLevel: s.FormatLevel,
 		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica,
-		Eviction: s.Eviction, Moves: s.Moves}
+		Eviction: s.Eviction, Moves: s.Moves,
+		Settings: s.Settings, Jobs: s.Jobs, Retired: s.Retired, NextShard: s.NextShard}
 }
 
 func (r *stateRecord) state() (*ClusterState, error) {
@@ -146,8 +157,9 @@ func (r *stateRecord) state() (*ClusterState, error) {
 		return nil, err
 	}
 	s := &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta,
-		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves}
-	if err := s.checkMoves(); err != nil {
+		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves,
+		Settings: r.Settings, Jobs: r.Jobs, Retired: r.Retired, NextShard: r.NextShard}
+	if err := errors.Join(s.checkMoves(), s.checkJobs()); err != nil {
 		return nil, err
 	}
 	return s, nil

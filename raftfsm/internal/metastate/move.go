@@ -65,6 +65,7 @@ func (s *ClusterState) WithMoveResult(r MoveResult) (*ClusterState, error) {
 	}
 	m, next := s.Moves[at], *s
 	next.Moves = slices.Delete(slices.Clone(s.Moves), at, at+1)
+	next.Jobs = s.jobsAfter(m, r)
 	if r.Aborted != "" {
 		return next.change().done()
 	}
