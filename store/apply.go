@@ -25,7 +25,7 @@ func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 	if result.Status = s.admit(op, valueBytesMax); result.Status != StatusOK {
 		return
 	}
-	t := s.tables.of(slot)
+	t := s.served(slot)
 	if t == nil {
 		result.Status = StatusNotOwned
 		return
@@ -152,7 +152,7 @@ func (r *Result) describe(op *Op, current *record) {
 // one it may be more than limit. It steps the version counter by one if there were any. Slot, cutoff and limit come from the log, so
 // that all replicas remove the same. It holds readers up for O(limit). Writer only.
 func (s *Store) Reap(slot uint16, cutoff Time, limit int) int {
-	t := s.tables.of(slot)
+	t := s.served(slot)
 	if t == nil || limit <= 0 {
 		return 0
 	}

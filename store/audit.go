@@ -18,7 +18,7 @@ type Audit struct {
 	kept  []Stats
 }
 
-// Audit begins one of the owned slots in [from, to) that hold anything, or should, in O(slots). Close it. Writer only.
+// Audit begins one of the owned and hidden slots in [from, to) that hold anything, or should, in O(slots). Close it. Writer only.
 func (s *Store) Audit(from, to uint16) *Audit {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,6 +53,13 @@ func (a *Audit) Count(i int, rest func() error) (kept, counted Stats, err error)
 	}
 	defer v.end(slot)
 	refs, cells := v.gather(slot)
+	if copies, ok := v.copiesOf(slot); ok {
+		for i := range copies {
+			r := copies[i].record()
+			counted.add(&r, r.checksum())
+		}
+		return a.kept[i], counted, nil
+	}
 	slices.Sort(refs)
 	refs = slices.Compact(refs) // an index's blocks may change between slices of gathering
 	items, bytes := 0, 0
@@ -127,7 +134,7 @@ func (v *View) sound(slot uint16, ref arena.Ref, cells arena.Reader) (record, bo
 }
 
 // Extent returns the end of a run of slots from slot from on that is worth one audit: of at most slotsMax slots, keysMax keys and
-// bytesMax bytes, but one slot at least; how many of them are owned, and what they hold together. No slots: no owned one is left.
+// bytesMax bytes, but one slot at least; how many of them are owned or hidden, and what they hold together. No slots: none is left.
 func (s *Store) Extent(from uint16, slotsMax int, keysMax, bytesMax int64) (to uint16, slots int, sum Stats) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -174,7 +174,7 @@ func (s *Store) applyBatch(slot uint16, b *Batch) Result {
 	if b.validate() != nil {
 		return Result{Status: StatusInvalid}
 	}
-	t := s.tables.of(slot)
+	t := s.served(slot)
 	if t == nil {
 		return Result{Status: StatusNotOwned}
 	}
@@ -307,6 +307,7 @@ func (w *batchWork) write() {
 	s.removeDueLocked(w.table)
 	for _, k := range changed {
 		if k.exists {
+			s.noteWriteLocked(w.table, w.slot, k.hash, k.now.key)
 			s.replaceLocked(w.table, k.hash, &k.held, &k.now, k.item, k.heldChecksum, k.checksum)
 		} else {
 			s.noteWriteLocked(w.table, w.slot, k.hash, k.held.key)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -37,14 +38,35 @@ func (b *Builder) Own(slots ...uint16) {
 	b.store.Own(slots...)
 }
 
-// Put adds one item; its slices are the caller's again afterwards. It returns ErrItemInvalid, wrapped, for an
-// item of a slot that is not owned, a key put before, a version of 0 or a negative expiry time, and the
-// errors of Limits.CheckKey and CheckValue.
-func (b *Builder) Put(slot uint16, item Item) error {
-	if err := MaxLimits().CheckKey(item.Key); err != nil {
+// Hide is Store.Hide, at any time before Finish. A slot that is being imported must be hidden here and not afterwards:
+// its keys may have arrived before their leases, which Finish accepts only in a hidden slot.
+func (b *Builder) Hide(slots ...uint16) {
+	b.flush()
+	b.store.Hide(slots...)
+}
+
+// check returns an error for an item that no store could hold.
+func (item *Item) check() error {
+	if err := cmp.Or(MaxLimits().CheckKey(item.Key), MaxLimits().CheckValue(item.Value)); err != nil {
 		return err
 	}
-	if err := MaxLimits().CheckValue(item.Value); err != nil {
+	switch {
+	case item.ExpiresAt < 0:
+		return fmt.Errorf("%w: negative expiry time %d", ErrItemInvalid, item.ExpiresAt)
+	case len(item.Lease) > 0 && (len(item.Lease) > LeaseNameBytesMax || item.ExpiresAt != 0 || bytes.Equal(item.Lease, item.Key)):
+		return fmt.Errorf("%w: invalid lease (name of %d bytes, expiry time %d)", ErrItemInvalid, len(item.Lease), item.ExpiresAt)
+	}
+	return nil
+}
+
+// bytes is what the item counts in Stats.Bytes.
+func (item *Item) bytes() int { return len(item.Key) + len(item.Value) + len(item.Lease) }
+
+// Put adds one item; its slices are the caller's again afterwards. It returns ErrItemInvalid, wrapped, for an
+// item of a slot that is neither owned nor hidden, a key put before, a version of 0 or a negative expiry time, and the
+// errors of Limits.CheckKey and CheckValue.
+func (b *Builder) Put(slot uint16, item Item) error {
+	if err := item.check(); err != nil {
 		return err
 	}
 	t := b.store.tables.of(slot)
@@ -53,12 +75,8 @@ func (b *Builder) Put(slot uint16, item Item) error {
 		return fmt.Errorf("%w: slot %d is not owned", ErrItemInvalid, slot)
 	case item.Version == 0:
 		return fmt.Errorf("%w: no version", ErrItemInvalid)
-	case item.ExpiresAt < 0:
-		return fmt.Errorf("%w: negative expiry time %d", ErrItemInvalid, item.ExpiresAt)
-	case len(item.Lease) > 0 && (len(item.Lease) > LeaseNameBytesMax || item.ExpiresAt != 0 || bytes.Equal(item.Lease, item.Key)):
-		return fmt.Errorf("%w: invalid lease (name of %d bytes, expiry time %d)", ErrItemInvalid, len(item.Lease), item.ExpiresAt)
 	}
-	if !(Limits{}).admit(b.store.stats, 1, int64(len(item.Key)+len(item.Value)+len(item.Lease))) {
+	if !(Limits{}).admit(b.store.stats, 1, int64(item.bytes())) {
 		return fmt.Errorf("%w: store capacity exceeded", ErrItemInvalid)
 	}
 	hash := b.store.index.Hash(item.Key)
@@ -69,11 +87,8 @@ func (b *Builder) Put(slot uint16, item Item) error {
 		return fmt.Errorf("%w: duplicate key", ErrItemInvalid)
 	}
 	b.highest = max(b.highest, item.Version)
-	var r record // field by field: a literal is put together elsewhere, and copied
-	r.key, r.value, r.version, r.expiresAt, r.slot = item.Key, item.Value, item.Version, item.ExpiresAt, slot
-	if len(item.Lease) > 0 {
-		r.life = attachedTo(item.Lease)
-	}
+	var r record
+	r.fill(slot, &item)
 	ref := b.store.load(t, &r)
 	b.slot, b.last = slot, append(b.last[:0], item.Key...)
 	b.refs, b.hashes = append(b.refs, ref), append(b.hashes, hash)
@@ -102,6 +117,9 @@ func (s *Store) load(t *table, r *record) arena.Ref {
 	checksum := r.checksum()
 	t.stats.add(r, checksum)
 	s.stats.add(r, checksum)
+	if s.hidden.has(r.slot) {
+		s.hiddenStats.add(r, checksum)
+	}
 	return r.ref
 }
 
@@ -129,14 +147,9 @@ func (s *Store) buildOrder() {
 	refs, unmap := arena.Numbers[arena.Ref](int(s.stats.Keys))
 	defer unmap()
 	refs = refs[:0]
-	for _, slot := range s.owned.list() {
-		t := s.tables.of(slot)
-		for from := uint64(0); ; {
-			from = s.index.Refs(&t.keys, from, disownSlice, func(ref arena.Ref) { refs = append(refs, ref) })
-			if from == 0 {
-				break
-			}
-		}
+	held := s.owned.union(&s.hidden)
+	for _, slot := range held.list() {
+		s.eachRef(s.tables.of(slot), func(ref arena.Ref) { refs = append(refs, ref) })
 	}
 	sortAllByKey(refs, s.items.cells.Reader())
 	must(s.byKey.Build(refs))

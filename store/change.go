@@ -9,9 +9,9 @@ import "encoding/binary"
 const (
 	changeHeaderBytes = 4 + 1 + 2 + 4 + 8 + 4 + 8
 
-	changeKindMask = 0x03
-	changeExpires  = 0x04
-	changeExisted  = 0x08
+	changeKindMask = 0x07
+	changeExpires  = 0x08
+	changeExisted  = 0x10
 )
 
 // encodedBytes is the size of a change whose value is followed by a tail.

@@ -86,7 +86,7 @@ type MemoryStats struct {
 	Index    int64 // of what finds keys, orders them and orders expiry times
 	Reserved int64 // of both, with holes and spare pages
 	Large    int64 // of values too large to lie with their items
-	Scans    int64 // of copies that views of ranges show, beside all above
+	Scans    int64 // of copies that views hold on the Go heap, beside all above
 	Copies   int64 // of all above what only open views show, and the store holds no more
 }
 
@@ -111,7 +111,8 @@ func (m *MemoryStats) Add(n MemoryStats) {
 func (s *Store) MemoryStats() MemoryStats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	m := MemoryStats{Large: s.items.largeBytes, Scans: s.rangesKept, Copies: s.rangesKept + s.viewsKept}
+	m := MemoryStats{Large: s.items.largeBytes, Scans: s.rangesKept + s.viewsCopied}
+	m.Copies = m.Scans + s.viewsKept
 	u := s.items.cells.Usage()
 	m.Items, m.Reserved = u.Used, u.Resident
 	for _, u := range []arena.Usage{s.index.Usage(), s.byKey.Usage(), s.deadlines.Usage()} {

@@ -83,11 +83,20 @@ func (s *Store) rescheduleLocked(t *table, slot uint16, to Time) {
 	if to == t.nextExpiry {
 		return
 	}
-	if t.nextExpiry != 0 {
+	s.unscheduleLocked(t, slot)
+	t.nextExpiry = to
+	s.scheduleLocked(t, slot)
+}
+
+// scheduleLocked enters a slot into the schedule, unless it is hidden: nothing there is reaped or evicted.
+func (s *Store) scheduleLocked(t *table, slot uint16) {
+	if t.nextExpiry != 0 && s.owned.has(slot) {
+		s.schedule.Set(slotDeadline{t.nextExpiry, slot})
+	}
+}
+
+func (s *Store) unscheduleLocked(t *table, slot uint16) {
+	if t.nextExpiry != 0 && s.owned.has(slot) {
 		s.schedule.Delete(slotDeadline{t.nextExpiry, slot})
 	}
-	if to != 0 {
-		s.schedule.Set(slotDeadline{to, slot})
-	}
-	t.nextExpiry = to
 }

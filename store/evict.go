@@ -59,7 +59,7 @@ func (s *Store) Coldest(samples, limit int) []Victim {
 			if !s.items.cells.InUse(c.ref) { // it went, or moved, meanwhile
 				continue
 			}
-			if r := s.items.record(c.ref); r.version == c.version {
+			if r := s.items.record(c.ref); r.version == c.version && s.owned.has(r.slot) {
 				victims = append(victims, r.victim())
 			}
 		}
@@ -83,7 +83,7 @@ func (s *Store) meet(met []coldItem, n int) []coldItem {
 	}
 	for _, ref := range refs[:found] {
 		r := s.items.record(ref)
-		t := s.tables.of(r.slot)
+		t := s.served(r.slot)
 		if t == nil || !s.evictableLocked(t, &r) {
 			continue
 		}
@@ -158,13 +158,17 @@ func (s *Store) nextSlot(behind slotDeadline) (place searchPlace, ok bool) {
 func (s *Store) firstOf(place searchPlace, limit int) (victims []Victim, due []byte) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	t := s.served(place.slot)
+	if t == nil { // hidden or dropped since the search came to it
+		return nil, nil
+	}
 	looked, last := 0, arena.Ref(0)
 	s.dueLocked(place.slot, place.due, math.MaxInt64, victimsPerLook, func(ref arena.Ref) {
 		looked, last = looked+1, ref
 		if len(victims) == limit {
 			return
 		}
-		if r := s.items.record(ref); s.evictableLocked(s.tables.of(place.slot), &r) {
+		if r := s.items.record(ref); s.evictableLocked(t, &r) {
 			victims = append(victims, r.victim())
 		}
 	})

@@ -19,6 +19,7 @@ const (
 	ChangeSet    ChangeKind = 1 // the key has Value and ExpiresAt from now on
 	ChangeDelete ChangeKind = 2
 	ChangeExpire ChangeKind = 3 // Reap removed it
+	ChangeMarker ChangeKind = 4 // no key changed: Value is what Mark was given
 )
 
 // Position is a place in the order of a store's changes: behind the change that has it. One mutation may change several keys at one

@@ -84,6 +84,19 @@ func (r *record) meta() Meta {
 	return Meta{Version: r.version, ExpiresAt: r.expiresAt, ValueBytes: len(r.value), Lease: string(r.lease)}
 }
 
+// fill makes a zero record that of an item, field by field: a literal would be built elsewhere and copied.
+func (r *record) fill(slot uint16, item *Item) {
+	r.key, r.value, r.version, r.expiresAt, r.slot = item.Key, item.Value, item.Version, item.ExpiresAt, slot
+	if len(item.Lease) > 0 {
+		r.life = attachedTo(item.Lease)
+	}
+}
+
+// item is the inverse of fill.
+func (r *record) item() Item {
+	return Item{Key: r.key, Value: r.value, Version: r.version, ExpiresAt: max(r.expiresAt, 0), Lease: r.lease}
+}
+
 func (r *record) bytes() int { return len(r.key) + len(r.value) + len(r.lease) }
 
 func (r *record) checksum() uint64 { return hashItem(r.key, r.value, r.version, r.expiresAt) }

@@ -21,7 +21,7 @@ import (
 //
 // So nothing beside the items holds who is attached to what: checksums, views and audits cover it, and who uses no leases pays nothing.
 //
-// What holds: the lease of an attached key is in the store, expired perhaps, and is not attached to anything. A key that has expired and is
+// What holds in every owned slot: the lease of an attached key is in the store, expired perhaps, and is not attached to anything. A key that has expired and is
 // written before it was reaped begins a new life, so what was attached to the old one goes first.
 
 // Bounds of leases. Replicas with different ones would come to differ.

@@ -186,9 +186,6 @@ func (m *machine) own(slot uint16) {
 
 func (m *machine) disown(t *rapid.T) {
 	slot := uint16(rapid.IntRange(0, randomSlots-1).Draw(t, "slot"))
-	if m.store.Owns(slot) {
-		m.breakRanges()
-	}
 	m.store.Disown(slot)
 	delete(m.model.slots, slot)
 }

@@ -46,6 +46,9 @@ type RangeView struct {
 	// All below is guarded by store.mu.
 	next []byte // keys below it have been read
 	kept *btree.BTreeG[superseded]
+	// dropped are those of slots that the store has disowned since. All that the view needs of them is in kept; what
+	// the store holds in them now was imported later, whatever its versions say.
+	dropped slotSet
 	// keptBytes counts kept, with its overhead.
 	keptBytes int64
 	closed    bool
@@ -54,6 +57,15 @@ type RangeView struct {
 
 // superseded is a copy of an item that is not in the store any more.
 type superseded struct{ key, cell, large []byte }
+
+func (s *Store) copyOf(r *record) (k superseded) {
+	k.cell = bytes.Clone(s.items.cells.Bytes(r.ref))
+	k.key = keyOf(k.cell)
+	if r.large != 0 {
+		k.large = r.value // it is replaced, never modified
+	}
+	return k
+}
 
 func supersededLess(a, b superseded) bool { return bytes.Compare(a.key, b.key) < 0 }
 
@@ -99,7 +111,7 @@ func boundOf(key []byte) []byte { return bytes.Clone(key[:min(len(key), keyBytes
 // Version returns the store's write counter at the view's moment.
 func (v *RangeView) Version() Version { return v.version }
 
-// Broken is closed when the view had to give way: to memory, or because the store lost a slot or was given up. There is nothing left to read.
+// Broken is closed when the view had to give way: to memory, or because the store was given up. There is nothing left to read.
 func (v *RangeView) Broken() <-chan struct{} { return v.broken }
 
 // Scan calls fn for the next keys of the view, as Store.Scan does: until it returns false, limit keys were passed, or there are no more, which is
@@ -191,18 +203,17 @@ func (v *RangeView) isBroken() bool {
 func (s *Store) BreakRanges() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.breakRangesLocked()
-}
-
-func (s *Store) breakRangesLocked() {
 	for len(s.ranges) > 0 {
 		s.ranges[0].breakLocked()
 	}
 }
 
+// readsLocked reports whether the view reads a slot's items from the store.
+func (v *RangeView) readsLocked(slot uint16) bool { return v.slots.has(slot) && !v.dropped.has(slot) }
+
 // needsLocked reports whether the view has yet to show an item. One that may be the lease of others is needed to the end: how long they live stands there.
 func (v *RangeView) needsLocked(r *record) bool {
-	if r.version > v.version || !v.slots.has(r.slot) {
+	if r.version > v.version {
 		return false
 	}
 	return bytes.Compare(r.key, v.next) >= 0 && (v.to == nil || bytes.Compare(r.key, v.to) < 0) || r.expiresAt > 0 && v.leasing.has(r.slot)
@@ -212,15 +223,11 @@ func (v *RangeView) needsLocked(r *record) bool {
 func (s *Store) keepForRangesLocked(r *record) {
 	var k superseded
 	for _, v := range s.ranges {
-		if !v.needsLocked(r) {
+		if !v.readsLocked(r.slot) || !v.needsLocked(r) {
 			continue
 		}
 		if k.cell == nil {
-			k.cell = bytes.Clone(s.items.cells.Bytes(r.ref))
-			k.key = keyOf(k.cell)
-			if r.large != 0 {
-				k.large = r.value // it is replaced, never modified
-			}
+			k = s.copyOf(r)
 		}
 		v.kept.Set(k)
 		v.keptBytes += k.bytes()
@@ -236,8 +243,10 @@ func (v *RangeView) endOfLocked(r *record) Time {
 	if r.expiresAt >= 0 {
 		return r.expiresAt
 	}
-	if lease, ok := v.store.leaseLocked(v.store.tables.of(r.slot), r.lease); ok && lease.version <= v.version {
-		return lease.expiresAt
+	if v.readsLocked(r.slot) {
+		if lease, ok := v.store.leaseLocked(v.store.tables.of(r.slot), r.lease); ok && lease.version <= v.version {
+			return lease.expiresAt
+		}
 	}
 	if k, ok := v.kept.Get(superseded{key: r.lease}); ok {
 		lease := k.record()
@@ -296,7 +305,7 @@ func (v *RangeView) readSlice(l *scanSlice, q scanRange) {
 				return false
 			}
 			s.items.load(&r)
-			if !visitKept(r.key) || !visit(&r, r.version <= v.version && v.slots.has(r.slot)) {
+			if !visitKept(r.key) || !visit(&r, r.version <= v.version && v.readsLocked(r.slot)) {
 				return false
 			}
 		}

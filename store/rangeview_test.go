@@ -16,9 +16,7 @@ import (
 // frozenRange is an open view of a range, and what it must still show.
 type frozenRange struct {
 	view *store.RangeView
-	of   *store.Store
 	want []string
-	over bool // it must be broken
 }
 
 // rangeOf lists what a model shows of a range.
@@ -51,7 +49,7 @@ func (m *machine) freezeRange(t *rapid.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.ranges = append(m.ranges, &frozenRange{view: v, of: m.store, want: m.model.rangeOf(from, string(to), to == nil)})
+	m.ranges = append(m.ranges, &frozenRange{view: v, want: m.model.rangeOf(from, string(to), to == nil)})
 }
 
 // readRange reads another page of a view of a range. A step of TestRandomOperations.
@@ -66,28 +64,15 @@ func (m *machine) readRange(t *rapid.T) {
 		got = append(got, shown(string(key), string(value), m))
 		return true
 	})
-	if f.over != errors.Is(err, store.ErrViewBroken) || !f.over && err != nil {
-		t.Fatalf("broken %v, but the view says %v", f.over, err)
+	if want := f.want[:min(limit, len(f.want))]; err != nil || !slices.Equal(got, want) {
+		t.Fatalf("view of a range at version %d: %v\n got %v\nwant %v", f.view.Version(), err, got, want)
 	}
-	if !f.over {
-		if want := f.want[:min(limit, len(f.want))]; !slices.Equal(got, want) {
-			t.Fatalf("view of a range at version %d:\n got %v\nwant %v", f.view.Version(), got, want)
-		}
-		f.want = f.want[len(got):]
-		if more != (len(f.want) > 0) && len(f.want) > 0 {
-			t.Fatalf("it is over with %v left", f.want)
-		}
+	if f.want = f.want[len(got):]; !more && len(f.want) > 0 {
+		t.Fatalf("it is over with %v left", f.want)
 	}
-	if !more || f.over {
+	if !more {
 		f.view.Close()
 		m.ranges = slices.DeleteFunc(m.ranges, func(other *frozenRange) bool { return other == f })
-	}
-}
-
-// breakRanges expects what the store does when it loses a slot.
-func (m *machine) breakRanges() {
-	for _, f := range m.ranges {
-		f.over = f.over || f.of == m.store
 	}
 }
 

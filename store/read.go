@@ -20,16 +20,23 @@ const (
 	Expired                 // expired by the store's time and not yet reaped; reads as missing
 )
 
-// Get appends the value of a key to dst and returns it. ok is false where the key is missing, expired or
-// its slot not owned; then dst comes back as it was. A caller that must not mistake a slot that moved
-// away for a missing key asks Owns after a miss, not before. Nothing is allocated where dst has room, but a lease's name.
+// Get appends the value of a key to dst and returns it. ok is false where the key is missing, expired or its slot not
+// owned; then dst comes back as it was. Use Lookup to tell these apart.
 func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool) {
+	value, m, status := s.Lookup(slot, key, dst)
+	return value, m, status == StatusOK
+}
+
+// Lookup appends the value of a key to dst and returns it with StatusOK. With StatusNotFound (missing or expired) and
+// StatusNotOwned, dst comes back as it was. Key and ownership are read at the same moment, so a key whose slot is just
+// arriving or leaving is never reported as missing. Nothing is allocated where dst has room, but a lease's name.
+func (s *Store) Lookup(slot uint16, key, dst []byte) (value []byte, m Meta, status Status) {
 	hash := s.index.Hash(key)
 	s.mu.RLock()
-	t := s.tables.of(slot)
+	t := s.served(slot)
 	if t == nil {
 		s.mu.RUnlock()
-		return dst, Meta{}, false
+		return dst, Meta{}, StatusNotOwned
 	}
 	if s.countRead() {
 		s.noteReadLocked(t, slot, hash, key)
@@ -37,17 +44,17 @@ func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool
 	var r record
 	if s.lookUpLocked(t, hash, key, &r) != Present {
 		s.mu.RUnlock()
-		return dst, Meta{}, false
+		return dst, Meta{}, StatusNotFound
 	}
 	s.recency.noteRead(hash)
 	m = r.meta()
 	if r.large != 0 { // never modified, so it is copied while others go on
 		s.mu.RUnlock()
-		return append(dst, r.value...), m, true
+		return append(dst, r.value...), m, StatusOK
 	}
 	value = append(dst, r.value...)
 	s.mu.RUnlock()
-	return value, m, true
+	return value, m, StatusOK
 }
 
 // lookUpLocked fills in the item of a key, valid while the lock is held, unless it is absent. It has the expiry time that readers are to see.
@@ -73,18 +80,27 @@ func (s *Store) findLocked(t *table, hash uint64, key []byte, r *record) bool {
 
 // Peek is Get without the value.
 func (s *Store) Peek(slot uint16, key []byte) (Meta, bool) {
+	m, status := s.LookupMeta(slot, key)
+	return m, status == StatusOK
+}
+
+// LookupMeta is Lookup without the value.
+func (s *Store) LookupMeta(slot uint16, key []byte) (Meta, Status) {
+	hash := s.index.Hash(key)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	t := s.served(slot)
+	if t == nil {
+		return Meta{}, StatusNotOwned
+	}
 	if s.countRead() {
-		s.mu.RLock()
-		if t := s.tables.of(slot); t != nil {
-			s.noteReadLocked(t, slot, s.index.Hash(key), key)
-		}
-		s.mu.RUnlock()
+		s.noteReadLocked(t, slot, hash, key)
 	}
-	m, presence := s.Inspect(slot, key)
-	if presence != Present {
-		return Meta{}, false
+	var r record
+	if s.lookUpLocked(t, hash, key, &r) != Present {
+		return Meta{}, StatusNotFound
 	}
-	return m, true
+	return r.meta(), StatusOK
 }
 
 // Inspect is Peek that also shows a key which has expired and is still held. A Present key whose ExpiresAt
@@ -93,7 +109,7 @@ func (s *Store) Peek(slot uint16, key []byte) (Meta, bool) {
 func (s *Store) Inspect(slot uint16, key []byte) (Meta, Presence) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	t := s.tables.of(slot)
+	t := s.served(slot)
 	if t == nil {
 		return Meta{}, Absent
 	}

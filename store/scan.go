@@ -7,10 +7,10 @@ import (
 	"github.com/ostraka-db/ostraka/store/internal/arena"
 )
 
-// ScanSliceKeys bounds how many keys Scan looks at, expired ones among them, while it holds writers up.
+// ScanSliceKeys bounds how many keys Scan looks at, expired and hidden ones among them, while it holds writers up.
 const ScanSliceKeys = 256
 
-// Scan calls fn for the keys in [from, to), in order, over all slots of the store; to nil means no end.
+// Scan calls fn for the keys in [from, to), in order, over all owned slots; to nil means no end.
 // It stops after limit keys, and before the key that would take keys and values together over bytesMax;
 // a first key over bytesMax is passed nevertheless. limit or bytesMax 0 or less means no bound. fn may
 // stop it by returning false. With a limit it also stops where it has looked at scanLooksMax keys, having
@@ -142,6 +142,9 @@ func (s *Store) readSlice(l *scanSlice, q scanRange) {
 				return false
 			}
 			looked++
+			if !s.owned.has(r.slot) {
+				continue
+			}
 			if r.expiresAt = s.endOfLocked(&r); !over(r.expiresAt, s.time) {
 				s.items.load(&r)
 				l.add(&r)

@@ -17,6 +17,14 @@ func (s *slotSet) remove(slot uint16) {
 	s[slot/64] &^= 1 << (slot % 64)
 }
 
+// union returns the slots that are in either set.
+func (s *slotSet) union(other *slotSet) (both slotSet) {
+	for i := range both {
+		both[i] = s[i] | other[i]
+	}
+	return both
+}
+
 // list returns the slots in ascending order.
 func (s *slotSet) list() []uint16 {
 	count := 0

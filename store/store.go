@@ -1,7 +1,6 @@
 package store
 
 import (
-	"fmt"
 	"sync/atomic"
 
 	"github.com/tidwall/btree"
@@ -22,27 +21,33 @@ type Store struct {
 	// exception, since View.Close comes from elsewhere.
 	mu      lock
 	time    Time
-	version Version // of the latest write; >= that of every record
-	owned   slotSet
-	tables  tableSet // of the owned slots, and no others
+	version Version  // of the latest write; >= that of every record
+	owned   slotSet  // the slots that are served
+	hidden  slotSet  // held but not served; disjoint from owned
+	tables  tableSet // of the owned and the hidden slots, and no others
 
 	items     *items
 	index     *hashindex.Index // of the tables' items, by slot and hash of the key
 	byKey     *order.Tree      // of all items
 	deadlines *order.Tree      // of the items that expire, by slot, expiry time and key
 
-	// schedule holds (table.nextExpiry, slot) of every table that has one.
+	// schedule holds (table.nextExpiry, slot) of every owned slot that has one.
 	schedule *btree.BTreeG[slotDeadline]
 
-	stats  Stats   // the sum over tables
-	leased int     // keys that have a lease
-	views  []*View // open, in order of Freeze
+	stats       Stats   // the sum over tables
+	hiddenStats Stats   // the sum over hidden slots
+	leased      int     // keys that have a lease
+	views       []*View // open, in order of Freeze
 	// viewsKept are the bytes of items that only views know of.
 	viewsKept int64
+	// viewsCopied are the bytes of the copies that were handed over to views; they are on the Go heap.
+	viewsCopied int64
 
 	// ranges are the open views of ranges. They keep rangesKept bytes of at most rangesKeptMax, which stays as long as one is open.
 	ranges                    []*RangeView
 	rangesKept, rangesKeptMax int64
+
+	exports []*Export // open
 
 	searchFrom atomic.Pointer[searchPlace] // where FirstToExpire goes on; nil: at the first
 
@@ -99,65 +104,6 @@ func (s *Store) Limits() Limits {
 	return s.limits
 }
 
-// Own makes the store the owner of slots, empty where it did not own them before. A slot past SlotCount
-// panics. Writer only.
-func (s *Store) Own(slots ...uint16) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, slot := range slots {
-		if slot >= SlotCount {
-			panic(fmt.Sprintf("store: slot %d, want 0..%d", slot, SlotCount-1))
-		}
-		if s.tables.of(slot) == nil {
-			s.tables.add(slot)
-			s.owned.add(slot)
-		}
-	}
-}
-
-// Disown drops a slot with all its keys; the version counter stays. Open views keep what they saw, but those of ranges
-// break. It holds readers up for O(keys of the slot). Writer only.
-func (s *Store) Disown(slot uint16) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	t := s.tables.of(slot)
-	if t == nil {
-		return
-	}
-	s.breakRangesLocked()
-	for from := uint64(0); ; {
-		from = s.index.Refs(&t.keys, from, disownSlice, func(ref arena.Ref) { s.forgetLocked(ref) })
-		if from == 0 {
-			break
-		}
-	}
-	if t.nextExpiry != 0 {
-		s.schedule.Delete(slotDeadline{t.nextExpiry, slot})
-	}
-	s.leased -= t.attached
-	s.index.Clear(&t.keys)
-	s.tables.remove(slot)
-	s.owned.remove(slot)
-}
-
-// disownSlice is how many keys Disown takes from a table between two looks at it.
-const disownSlice = 1024
-
-// Owns reports whether the store owns slot.
-func (s *Store) Owns(slot uint16) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.owned.has(slot)
-}
-
-// OwnedSlots returns the owned slots in ascending order.
-func (s *Store) OwnedSlots() []uint16 {
-	s.mu.RLock()
-	owned := s.owned
-	s.mu.RUnlock()
-	return owned.list()
-}
-
 // SetTime moves the store's time forward to t; an earlier t changes nothing. Writer only.
 func (s *Store) SetTime(t Time) {
 	if t <= s.time {
@@ -175,15 +121,37 @@ func (s *Store) Time() Time {
 	return s.time
 }
 
-// RaiseVersion lifts the write counter to v where it is lower. A slot that moves in brings versions of its
-// former shard's counter; without raising ours, a later write could repeat one of them. Writer only.
+// RaiseVersion lifts the write counter to v where it is lower, and the history's position with it. A slot that moves in
+// brings versions of its former shard's counter; without raising ours, a later write could repeat one of them.
+// Writer only.
 func (s *Store) RaiseVersion(v Version) {
 	if v <= s.version {
 		return
 	}
 	s.mu.Lock()
-	s.version = v
+	s.raiseVersionLocked(v)
 	s.mu.Unlock()
+}
+
+func (s *Store) raiseVersionLocked(v Version) {
+	if v <= s.version {
+		return
+	}
+	s.version = v
+	if s.history != nil {
+		s.history.pass(behindVersion(v))
+	}
+}
+
+// Mark steps the write counter, notes a ChangeMarker with value at that version, and returns the version. Writer only.
+func (s *Store) Mark(value []byte) Version {
+	if s.history != nil {
+		s.history.stage(&Change{Kind: ChangeMarker, Position: behindVersion(s.version + 1), Time: s.time, Value: value}, nil)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.version++
+	return s.version
 }
 
 // Version returns the write counter: the version of the latest write.
@@ -193,14 +161,14 @@ func (s *Store) Version() Version {
 	return s.version
 }
 
-// Stats returns the figures of the whole store.
+// Stats returns the figures of the whole store, hidden slots included.
 func (s *Store) Stats() Stats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.stats
 }
 
-// SlotStats returns the figures of one slot, zeros if it is not owned.
+// SlotStats returns the figures of one slot, zeros if it is neither owned nor hidden.
 func (s *Store) SlotStats(slot uint16) Stats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -62,6 +62,14 @@ type Stats struct {
 	Checksum uint64
 }
 
+func (s Stats) plus(o Stats) Stats {
+	return Stats{s.Keys + o.Keys, s.Bytes + o.Bytes, s.Expiring + o.Expiring, s.Checksum + o.Checksum}
+}
+
+func (s Stats) minus(o Stats) Stats {
+	return Stats{s.Keys - o.Keys, s.Bytes - o.Bytes, s.Expiring - o.Expiring, s.Checksum - o.Checksum}
+}
+
 func (s *Stats) add(r *record, checksum uint64) {
 	s.Keys++
 	s.Bytes += int64(r.bytes())

@@ -114,7 +114,7 @@ func (s *Store) SlotUses() []SlotUse {
 	for from := 0; from < SlotCount; from += rotateSlice {
 		s.mu.RLock()
 		for slot := from; slot < from+rotateSlice; slot++ {
-			if t := s.tables.of(uint16(slot)); t != nil {
+			if t := s.served(uint16(slot)); t != nil {
 				uses = append(uses, SlotUse{Slot: uint16(slot), Stats: t.stats, Reads: t.use.windowReads, Writes: t.use.windowWrites})
 			}
 		}

@@ -61,22 +61,23 @@ type View struct {
 	shown uint64
 
 	// All below is guarded by store.mu.
-	pending slotSet                // not read yet, or being read
-	reading slotSet                // being read, one at most
-	sifted  bool                   // the reader knows which items of that slot it is going to show
-	kept    map[uint16][]arena.Ref // items that only views know of, by slot
+	pending slotSet                 // not read yet, or being read
+	reading slotSet                 // being read, one at most
+	sifted  bool                    // the reader knows which items of that slot it is going to show
+	kept    map[uint16][]arena.Ref  // items that only views know of, by slot
+	copies  map[uint16][]superseded // all that the view shows of a slot, since it was handed over: see import.go
 	closed  bool
 	broken  bool
 }
 
-// Freeze returns a view of the store as it is now, in O(1). Close it. Writer only.
+// Freeze returns a view of the store as it is now, hidden slots included, in O(1). Close it. Writer only.
 func (s *Store) Freeze() *View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.freezeLocked(s.owned)
+	return s.freezeLocked(s.owned.union(&s.hidden))
 }
 
-// freezeLocked returns a view of some of the owned slots.
+// freezeLocked returns a view of some of the owned and hidden slots.
 func (s *Store) freezeLocked(slots slotSet) *View {
 	v := &View{
 		store:   s,
@@ -95,8 +96,8 @@ func (s *Store) freezeLocked(slots slotSet) *View {
 
 // needsLocked reports whether the view's readers may still come upon an item that is in the store, or kept for a later view.
 //
-// For that, every item in a slot that the view has pending was written by this store: a slot is never taken over from elsewhere, with
-// versions of its own, while the store owns it.
+// An imported item has a version of another store's counter, and may pass for one that the view needs. That only keeps
+// it longer: the view then reads the slot from the copies that it was handed.
 func (v *View) needsLocked(slot uint16, version Version) bool {
 	return v.pending.has(slot) && (version <= v.version || v.reading.has(slot) && !v.sifted)
 }
@@ -138,7 +139,7 @@ func (v *View) Stats() Stats { return v.stats }
 // Leased returns how many keys had a lease at the freeze.
 func (v *View) Leased() int { return v.leased }
 
-// Slots returns the slots that were owned at the freeze, in ascending order.
+// Slots returns the slots that were owned or hidden at the freeze, in ascending order.
 func (v *View) Slots() []uint16 { return v.slots.list() }
 
 // Slot calls fn for every key of a slot, expired ones too, in key order, and ends with the first error fn returns.
@@ -150,6 +151,9 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 	}
 	defer v.end(slot)
 	refs, cells := v.gather(slot)
+	if copies, ok := v.copiesOf(slot); ok {
+		return v.showCopies(copies, fn)
+	}
 	refs = v.sift(refs, cells)
 	v.heads = slices.Grow(v.heads, len(refs))
 	sortByKey(refs, v.heads, cells)
@@ -167,7 +171,7 @@ func (v *View) Slot(slot uint16, fn func(Item) error) error {
 			v.store.mu.RUnlock()
 		}
 		v.shown += r.checksum()
-		if err := fn(Item{Key: r.key, Value: r.value, Version: r.version, ExpiresAt: max(r.expiresAt, 0), Lease: r.lease}); err != nil {
+		if err := fn(r.item()); err != nil {
 			return err
 		}
 	}
@@ -276,6 +280,7 @@ func (v *View) end(slot uint16) {
 	s.mu.Lock()
 	v.pending.remove(slot)
 	v.reading.remove(slot)
+	v.dropCopiesLocked(slot)
 	s.mu.Unlock()
 	v.release(slot)
 	v.leave()
@@ -320,7 +325,7 @@ func (v *View) Close() {
 	s := v.store
 	s.mu.Lock()
 	v.closed = true
-	v.pending = v.reading
+	v.abandonLocked()
 	slots := slices.Collect(maps.Keys(v.kept))
 	s.mu.Unlock()
 	for _, slot := range slots {
@@ -332,6 +337,16 @@ func (v *View) Close() {
 		}
 	}
 	v.leave()
+}
+
+// abandonLocked gives up all slots but the one that is being read.
+func (v *View) abandonLocked() {
+	v.pending = v.reading
+	for slot := range v.copies {
+		if !v.reading.has(slot) {
+			v.dropCopiesLocked(slot)
+		}
+	}
 }
 
 // leave ends a view if there is nothing left of it. With the last one goes the memory that its copies took.
@@ -364,7 +379,7 @@ func (v *View) leaveLocked() {
 func (s *Store) breakViewsLocked() {
 	for _, v := range slices.Backward(s.views) {
 		v.broken = true
-		v.pending = v.reading
+		v.abandonLocked()
 		for slot := range v.kept {
 			if !v.reading.has(slot) {
 				v.releaseLocked(slot, len(v.kept[slot]))

@@ -15,6 +15,7 @@ func (s *Store) write(t *table, hash uint64, held, next *record, tail []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version = next.version
+	s.noteWriteLocked(t, next.slot, hash, next.key)
 	s.replaceLocked(t, hash, held, next, item, heldChecksum, checksum)
 	s.compactLocked()
 }
@@ -33,7 +34,9 @@ func (s *Store) replaceLocked(t *table, hash uint64, held, next *record, item []
 	}
 	t.stats.add(next, checksum)
 	s.stats.add(next, checksum)
-	s.noteWriteLocked(t, next.slot, hash, next.key)
+	if len(s.exports) > 0 {
+		s.noteDirtyLocked(next.slot, next.key, next.bytes())
+	}
 	s.largest.offer(next.slot, next.key, int64(len(next.key)+len(next.value)))
 	s.putLocked(t, hash, held, next, item)
 	if arena.Invariants {
@@ -133,6 +136,9 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	if len(s.ranges) > 0 {
 		s.keepForRangesLocked(r)
 	}
+	if len(s.exports) > 0 {
+		s.noteDirtyLocked(r.slot, r.key, len(r.key))
+	}
 	checksum := r.checksum()
 	t.stats.subtract(r, checksum)
 	s.stats.subtract(r, checksum)
@@ -144,18 +150,6 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	if arena.Invariants {
 		s.checkCountsLocked(t)
 	}
-}
-
-// forgetLocked is removeLocked but for the table, which goes as a whole.
-func (s *Store) forgetLocked(ref arena.Ref) {
-	r := s.items.record(ref)
-	s.stats.subtract(&r, r.checksum())
-	s.largest.withdraw(&r)
-	s.byKey.Remove(r.key, r.ref)
-	if r.expiresAt != 0 {
-		s.deadlines.Remove(s.items.dueKey(ref), ref)
-	}
-	s.supersedeLocked(&r)
 }
 
 // supersedeLocked ends an item that no index names any more: it is freed, unless a view still needs it.

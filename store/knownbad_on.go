@@ -2,6 +2,15 @@
 
 package store
 
+import (
+	"os"
+	"slices"
+	"strings"
+)
+
+// See knownbad_off.go.
+var skipHandOver = slices.Contains(strings.Split(os.Getenv("OSTRAKA_KNOWN_BAD"), ","), "view-hand-over")
+
 // FlipBit flips a bit of a key's value where it lies, as a fault of memory does, and says whether there was one. For tests of who must
 // find it.
 func (s *Store) FlipBit(slot uint16, key []byte) bool {
