@@ -11,7 +11,7 @@ func Key(key []byte) KeyRange { return KeyRange{Start: key, End: successor(key)}
 
 // shardsOf returns the shards that may hold keys of a range: one, if they are known to share a slot.
 func shardsOf(m *shard.Map, keys KeyRange) []shard.ID {
-	if slot, ok := commonSlot(keys); ok {
+	if slot, ok := shard.CommonSlot(keys.Start, keys.End); ok {
 		return []shard.ID{m.ShardOf(slot)}
 	}
 	var all []shard.ID
@@ -19,26 +19,6 @@ func shardsOf(m *shard.Map, keys KeyRange) []shard.ID {
 		all = append(all, s.ID)
 	}
 	return all
-}
-
-// commonSlot returns the slot of all keys of a range, where it is one key, or its keys share a beginning with a whole hash tag.
-func commonSlot(keys KeyRange) (shard.Slot, bool) {
-	if len(keys.Start) > 0 && bytes.Equal(keys.End, successor(keys.Start)) {
-		return shard.SlotOf(keys.Start), true
-	}
-	shared := keys.Start
-	if !bytes.Equal(keys.End, Prefix(keys.Start).End) {
-		n := 0
-		for n < min(len(keys.Start), len(keys.End)) && keys.Start[n] == keys.End[n] {
-			n++
-		}
-		shared = keys.Start[:n]
-	}
-	open := bytes.IndexByte(shared, '{')
-	if open < 0 || bytes.IndexByte(shared[open+1:], '}') <= 0 {
-		return 0, false
-	}
-	return shard.SlotOf(shared), true
 }
 
 // clone is for what outlives the call that it was given to: the bytes are the caller's.

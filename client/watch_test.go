@@ -514,7 +514,7 @@ func TestRangesWithACommonSlot(t *testing.T) {
 		{All(), ""},
 		{KeyRange{Start: []byte("{t}")}, ""},
 	} {
-		slot, ok := commonSlot(c.keys)
+		slot, ok := shard.CommonSlot(c.keys.Start, c.keys.End)
 		if ok != (c.of != "") || ok && slot != shard.SlotOfString(c.of) {
 			t.Errorf("%q: %v, %v", c.keys, slot, ok)
 		}

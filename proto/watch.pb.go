@@ -29,6 +29,8 @@ const (
 	ChangeKind_CHANGE_KIND_DELETE      ChangeKind = 2
 	// The key was removed because it had expired.
 	ChangeKind_CHANGE_KIND_EXPIRE ChangeKind = 3
+	// No key changed: slots moved. Only sent with WatchCreate.markers.
+	ChangeKind_CHANGE_KIND_MARKER ChangeKind = 4
 )
 
 // Enum value maps for ChangeKind.
@@ -38,12 +40,14 @@ var (
 		1: "CHANGE_KIND_SET",
 		2: "CHANGE_KIND_DELETE",
 		3: "CHANGE_KIND_EXPIRE",
+		4: "CHANGE_KIND_MARKER",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED": 0,
 		"CHANGE_KIND_SET":         1,
 		"CHANGE_KIND_DELETE":      2,
 		"CHANGE_KIND_EXPIRE":      3,
+		"CHANGE_KIND_MARKER":      4,
 	}
 )
 
@@ -135,7 +139,11 @@ type PositionRequest struct {
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Keys that the caller has recently read from its own cache, at most 4096. They count as read for LRU eviction.
-	UsedKeys      [][]byte `protobuf:"bytes,110,rep,name=used_keys,json=usedKeys,proto3" json:"used_keys,omitempty"`
+	UsedKeys [][]byte `protobuf:"bytes,110,rep,name=used_keys,json=usedKeys,proto3" json:"used_keys,omitempty"`
+	// The caller's watch follows moves of slots; see WatchCreate.markers. Without it, an epoch from before the shard's
+	// slots last changed is refused with REASON_COMPACTED rather than REASON_STALE_EPOCH: the caller chose the shards
+	// to watch by that map, so it must start over rather than retry this call.
+	Markers       bool `protobuf:"varint,120,opt,name=markers,proto3" json:"markers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +197,13 @@ func (x *PositionRequest) GetUsedKeys() [][]byte {
 		return x.UsedKeys
 	}
 	return nil
+}
+
+func (x *PositionRequest) GetMarkers() bool {
+	if x != nil {
+		return x.Markers
+	}
+	return false
 }
 
 type PositionResponse struct {
@@ -342,6 +357,12 @@ type WatchCreate struct {
 	Credit int64 `protobuf:"varint,6,opt,name=credit,proto3" json:"credit,omitempty"`
 	// Leave out the new values. Older builds send them anyway.
 	WithoutValues bool `protobuf:"varint,80,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
+	// For a watch of the whole cluster: resume after this token. Empty: start now.
+	ResumeToken string `protobuf:"bytes,100,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// Send a change of CHANGE_KIND_MARKER wherever slots move into or out of the shard. Without it, a move of slots that
+	// may hold the watch's keys ends the watch: with REASON_STALE_EPOCH first, so that the client refreshes its map, and
+	// with REASON_COMPACTED when the client tries again on a new stream.
+	Markers       bool `protobuf:"varint,120,opt,name=markers,proto3" json:"markers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +442,20 @@ func (x *WatchCreate) GetCredit() int64 {
 func (x *WatchCreate) GetWithoutValues() bool {
 	if x != nil {
 		return x.WithoutValues
+	}
+	return false
+}
+
+func (x *WatchCreate) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
+func (x *WatchCreate) GetMarkers() bool {
+	if x != nil {
+		return x.Markers
 	}
 	return false
 }
@@ -545,7 +580,9 @@ type WatchChanges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Watch uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	// In order of their positions.
-	Changes       []*Change `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	Changes []*Change `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
+	// For a watch of the whole cluster: resumes after these changes.
+	Token         string `protobuf:"bytes,100,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -594,6 +631,13 @@ func (x *WatchChanges) GetChanges() []*Change {
 	return nil
 }
 
+func (x *WatchChanges) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
 type Change struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Kind     ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=ostraka.v1.ChangeKind" json:"kind,omitempty"`
@@ -608,8 +652,10 @@ type Change struct {
 	Existed         bool   `protobuf:"varint,7,opt,name=existed,proto3" json:"existed,omitempty"`
 	PreviousVersion uint64 `protobuf:"varint,8,opt,name=previous_version,json=previousVersion,proto3" json:"previous_version,omitempty"`
 	Previous        []byte `protobuf:"bytes,9,opt,name=previous,proto3" json:"previous,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set for CHANGE_KIND_MARKER, which has no key and costs 64 bytes of credit.
+	Marker        *SlotMarker `protobuf:"bytes,10,opt,name=marker,proto3" json:"marker,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Change) Reset() {
@@ -705,20 +751,100 @@ func (x *Change) GetPrevious() []byte {
 	return nil
 }
 
+func (x *Change) GetMarker() *SlotMarker {
+	if x != nil {
+		return x.Marker
+	}
+	return nil
+}
+
+// SlotMarker is the point in a shard's changes at which slots moved. Each move leaves one marker in either shard.
+type SlotMarker struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The slots arrived from the peer, whose changes to them all came before its marker at peer_version. If false, they
+	// departed to the peer, whose changes to them all come after peer_version.
+	Arrived       bool         `protobuf:"varint,1,opt,name=arrived,proto3" json:"arrived,omitempty"`
+	Peer          uint32       `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	PeerVersion   uint64       `protobuf:"varint,3,opt,name=peer_version,json=peerVersion,proto3" json:"peer_version,omitempty"`
+	Ranges        []*SlotRange `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlotMarker) Reset() {
+	*x = SlotMarker{}
+	mi := &file_ostraka_v1_watch_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlotMarker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlotMarker) ProtoMessage() {}
+
+func (x *SlotMarker) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_watch_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlotMarker.ProtoReflect.Descriptor instead.
+func (*SlotMarker) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SlotMarker) GetArrived() bool {
+	if x != nil {
+		return x.Arrived
+	}
+	return false
+}
+
+func (x *SlotMarker) GetPeer() uint32 {
+	if x != nil {
+		return x.Peer
+	}
+	return 0
+}
+
+func (x *SlotMarker) GetPeerVersion() uint64 {
+	if x != nil {
+		return x.PeerVersion
+	}
+	return 0
+}
+
+func (x *SlotMarker) GetRanges() []*SlotRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
 // WatchEnd ends one watch. The other watches of the stream continue.
 type WatchEnd struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Watch uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	Error *ErrorDetail           `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// With REASON_COMPACTED: the position up to which this replica has applied changes. A new watch can start there.
-	Restart       *Position `protobuf:"bytes,3,opt,name=restart,proto3" json:"restart,omitempty"`
+	Restart *Position `protobuf:"bytes,3,opt,name=restart,proto3" json:"restart,omitempty"`
+	// For a watch of the whole cluster, with REASON_COMPACTED: a new watch can start here.
+	RestartToken  string `protobuf:"bytes,100,opt,name=restart_token,json=restartToken,proto3" json:"restart_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchEnd) Reset() {
 	*x = WatchEnd{}
-	mi := &file_ostraka_v1_watch_proto_msgTypes[9]
+	mi := &file_ostraka_v1_watch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -730,7 +856,7 @@ func (x *WatchEnd) String() string {
 func (*WatchEnd) ProtoMessage() {}
 
 func (x *WatchEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_watch_proto_msgTypes[9]
+	mi := &file_ostraka_v1_watch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -743,7 +869,7 @@ func (x *WatchEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEnd.ProtoReflect.Descriptor instead.
 func (*WatchEnd) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{9}
+	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WatchEnd) GetWatch() uint64 {
@@ -767,6 +893,13 @@ func (x *WatchEnd) GetRestart() *Position {
 	return nil
 }
 
+func (x *WatchEnd) GetRestartToken() string {
+	if x != nil {
+		return x.RestartToken
+	}
+	return ""
+}
+
 // WatchProgress promises that every change up to position was sent to the watches that the first `creates`
 // WatchCreate messages started, other than those in except.
 type WatchProgress struct {
@@ -777,14 +910,16 @@ type WatchProgress struct {
 	Creates uint64 `protobuf:"varint,3,opt,name=creates,proto3" json:"creates,omitempty"`
 	// The node that the replica believes to be the leader. The leader sees changes first; a follower may lag by a
 	// heartbeat.
-	LeaderNode    string `protobuf:"bytes,4,opt,name=leader_node,json=leaderNode,proto3" json:"leader_node,omitempty"`
+	LeaderNode string `protobuf:"bytes,4,opt,name=leader_node,json=leaderNode,proto3" json:"leader_node,omitempty"`
+	// Epoch of the node's shard map. A client with an older map refreshes it, to learn of new shards and replicas.
+	Epoch         uint64 `protobuf:"varint,120,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchProgress) Reset() {
 	*x = WatchProgress{}
-	mi := &file_ostraka_v1_watch_proto_msgTypes[10]
+	mi := &file_ostraka_v1_watch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +931,7 @@ func (x *WatchProgress) String() string {
 func (*WatchProgress) ProtoMessage() {}
 
 func (x *WatchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_watch_proto_msgTypes[10]
+	mi := &file_ostraka_v1_watch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +944,7 @@ func (x *WatchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchProgress.ProtoReflect.Descriptor instead.
 func (*WatchProgress) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{10}
+	return file_ostraka_v1_watch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WatchProgress) GetPosition() *Position {
@@ -840,19 +975,27 @@ func (x *WatchProgress) GetLeaderNode() string {
 	return ""
 }
 
+func (x *WatchProgress) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 var File_ostraka_v1_watch_proto protoreflect.FileDescriptor
 
 const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\n" +
 	"\x16ostraka/v1/watch.proto\x12\n" +
-	"ostraka.v1\x1a\x17ostraka/v1/errors.proto\":\n" +
+	"ostraka.v1\x1a\x16ostraka/v1/admin.proto\x1a\x17ostraka/v1/errors.proto\":\n" +
 	"\bPosition\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\rR\x05index\"Z\n" +
+	"\x05index\x18\x02 \x01(\rR\x05index\"t\n" +
 	"\x0fPositionRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
-	"\tused_keys\x18n \x03(\fR\busedKeys\"c\n" +
+	"\tused_keys\x18n \x03(\fR\busedKeys\x12\x18\n" +
+	"\amarkers\x18x \x01(\bR\amarkers\"c\n" +
 	"\x10PositionResponse\x120\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.ostraka.v1.PositionR\bposition\x12\x1d\n" +
 	"\n" +
@@ -862,7 +1005,7 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x06create\x18\x02 \x03(\v2\x17.ostraka.v1.WatchCreateR\x06create\x12\x16\n" +
 	"\x06cancel\x18\x03 \x03(\x04R\x06cancel\x12/\n" +
 	"\x06credit\x18\x04 \x03(\v2\x17.ostraka.v1.WatchCreditR\x06credit\x12*\n" +
-	"\x05await\x18P \x01(\v2\x14.ostraka.v1.PositionR\x05await\"\xd4\x01\n" +
+	"\x05await\x18P \x01(\v2\x14.ostraka.v1.PositionR\x05await\"\x91\x02\n" +
 	"\vWatchCreate\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
@@ -870,17 +1013,20 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x06behind\x18\x04 \x01(\v2\x14.ostraka.v1.PositionR\x06behind\x12\x1a\n" +
 	"\bprevious\x18\x05 \x01(\bR\bprevious\x12\x16\n" +
 	"\x06credit\x18\x06 \x01(\x03R\x06credit\x12%\n" +
-	"\x0ewithout_values\x18P \x01(\bR\rwithoutValues\"9\n" +
+	"\x0ewithout_values\x18P \x01(\bR\rwithoutValues\x12!\n" +
+	"\fresume_token\x18d \x01(\tR\vresumeToken\x12\x18\n" +
+	"\amarkers\x18x \x01(\bR\amarkers\"9\n" +
 	"\vWatchCredit\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xa4\x01\n" +
 	"\rWatchResponse\x122\n" +
 	"\achanges\x18\x01 \x03(\v2\x18.ostraka.v1.WatchChangesR\achanges\x12(\n" +
 	"\x04ends\x18\x02 \x03(\v2\x14.ostraka.v1.WatchEndR\x04ends\x125\n" +
-	"\bprogress\x18\x03 \x01(\v2\x19.ostraka.v1.WatchProgressR\bprogress\"R\n" +
+	"\bprogress\x18\x03 \x01(\v2\x19.ostraka.v1.WatchProgressR\bprogress\"h\n" +
 	"\fWatchChanges\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12,\n" +
-	"\achanges\x18\x02 \x03(\v2\x12.ostraka.v1.ChangeR\achanges\"\x9f\x02\n" +
+	"\achanges\x18\x02 \x03(\v2\x12.ostraka.v1.ChangeR\achanges\x12\x14\n" +
+	"\x05token\x18d \x01(\tR\x05token\"\xcf\x02\n" +
 	"\x06Change\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.ostraka.v1.ChangeKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
@@ -890,23 +1036,34 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\x06 \x01(\x03R\x05ttlMs\x12\x18\n" +
 	"\aexisted\x18\a \x01(\bR\aexisted\x12)\n" +
 	"\x10previous_version\x18\b \x01(\x04R\x0fpreviousVersion\x12\x1a\n" +
-	"\bprevious\x18\t \x01(\fR\bprevious\"\x7f\n" +
+	"\bprevious\x18\t \x01(\fR\bprevious\x12.\n" +
+	"\x06marker\x18\n" +
+	" \x01(\v2\x16.ostraka.v1.SlotMarkerR\x06marker\"\x8c\x01\n" +
+	"\n" +
+	"SlotMarker\x12\x18\n" +
+	"\aarrived\x18\x01 \x01(\bR\aarrived\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\rR\x04peer\x12!\n" +
+	"\fpeer_version\x18\x03 \x01(\x04R\vpeerVersion\x12-\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x15.ostraka.v1.SlotRangeR\x06ranges\"\xa4\x01\n" +
 	"\bWatchEnd\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12-\n" +
 	"\x05error\x18\x02 \x01(\v2\x17.ostraka.v1.ErrorDetailR\x05error\x12.\n" +
-	"\arestart\x18\x03 \x01(\v2\x14.ostraka.v1.PositionR\arestart\"\x94\x01\n" +
+	"\arestart\x18\x03 \x01(\v2\x14.ostraka.v1.PositionR\arestart\x12#\n" +
+	"\rrestart_token\x18d \x01(\tR\frestartToken\"\xaa\x01\n" +
 	"\rWatchProgress\x120\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.ostraka.v1.PositionR\bposition\x12\x16\n" +
 	"\x06except\x18\x02 \x03(\x04R\x06except\x12\x18\n" +
 	"\acreates\x18\x03 \x01(\x04R\acreates\x12\x1f\n" +
 	"\vleader_node\x18\x04 \x01(\tR\n" +
-	"leaderNode*n\n" +
+	"leaderNode\x12\x14\n" +
+	"\x05epoch\x18x \x01(\x04R\x05epoch*\x86\x01\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCHANGE_KIND_SET\x10\x01\x12\x16\n" +
 	"\x12CHANGE_KIND_DELETE\x10\x02\x12\x16\n" +
-	"\x12CHANGE_KIND_EXPIRE\x10\x03B/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\x12CHANGE_KIND_EXPIRE\x10\x03\x12\x16\n" +
+	"\x12CHANGE_KIND_MARKER\x10\x04B/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_watch_proto_rawDescOnce sync.Once
@@ -921,7 +1078,7 @@ func file_ostraka_v1_watch_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_watch_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_ostraka_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_ostraka_v1_watch_proto_goTypes = []any{
 	(ChangeKind)(0),          // 0: ostraka.v1.ChangeKind
 	(*Position)(nil),         // 1: ostraka.v1.Position
@@ -933,9 +1090,11 @@ var file_ostraka_v1_watch_proto_goTypes = []any{
 	(*WatchResponse)(nil),    // 7: ostraka.v1.WatchResponse
 	(*WatchChanges)(nil),     // 8: ostraka.v1.WatchChanges
 	(*Change)(nil),           // 9: ostraka.v1.Change
-	(*WatchEnd)(nil),         // 10: ostraka.v1.WatchEnd
-	(*WatchProgress)(nil),    // 11: ostraka.v1.WatchProgress
-	(*ErrorDetail)(nil),      // 12: ostraka.v1.ErrorDetail
+	(*SlotMarker)(nil),       // 10: ostraka.v1.SlotMarker
+	(*WatchEnd)(nil),         // 11: ostraka.v1.WatchEnd
+	(*WatchProgress)(nil),    // 12: ostraka.v1.WatchProgress
+	(*SlotRange)(nil),        // 13: ostraka.v1.SlotRange
+	(*ErrorDetail)(nil),      // 14: ostraka.v1.ErrorDetail
 }
 var file_ostraka_v1_watch_proto_depIdxs = []int32{
 	1,  // 0: ostraka.v1.PositionResponse.position:type_name -> ostraka.v1.Position
@@ -944,19 +1103,21 @@ var file_ostraka_v1_watch_proto_depIdxs = []int32{
 	1,  // 3: ostraka.v1.WatchRequest.await:type_name -> ostraka.v1.Position
 	1,  // 4: ostraka.v1.WatchCreate.behind:type_name -> ostraka.v1.Position
 	8,  // 5: ostraka.v1.WatchResponse.changes:type_name -> ostraka.v1.WatchChanges
-	10, // 6: ostraka.v1.WatchResponse.ends:type_name -> ostraka.v1.WatchEnd
-	11, // 7: ostraka.v1.WatchResponse.progress:type_name -> ostraka.v1.WatchProgress
+	11, // 6: ostraka.v1.WatchResponse.ends:type_name -> ostraka.v1.WatchEnd
+	12, // 7: ostraka.v1.WatchResponse.progress:type_name -> ostraka.v1.WatchProgress
 	9,  // 8: ostraka.v1.WatchChanges.changes:type_name -> ostraka.v1.Change
 	0,  // 9: ostraka.v1.Change.kind:type_name -> ostraka.v1.ChangeKind
 	1,  // 10: ostraka.v1.Change.position:type_name -> ostraka.v1.Position
-	12, // 11: ostraka.v1.WatchEnd.error:type_name -> ostraka.v1.ErrorDetail
-	1,  // 12: ostraka.v1.WatchEnd.restart:type_name -> ostraka.v1.Position
-	1,  // 13: ostraka.v1.WatchProgress.position:type_name -> ostraka.v1.Position
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	10, // 11: ostraka.v1.Change.marker:type_name -> ostraka.v1.SlotMarker
+	13, // 12: ostraka.v1.SlotMarker.ranges:type_name -> ostraka.v1.SlotRange
+	14, // 13: ostraka.v1.WatchEnd.error:type_name -> ostraka.v1.ErrorDetail
+	1,  // 14: ostraka.v1.WatchEnd.restart:type_name -> ostraka.v1.Position
+	1,  // 15: ostraka.v1.WatchProgress.position:type_name -> ostraka.v1.Position
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_watch_proto_init() }
@@ -964,6 +1125,7 @@ func file_ostraka_v1_watch_proto_init() {
 	if File_ostraka_v1_watch_proto != nil {
 		return
 	}
+	file_ostraka_v1_admin_proto_init()
 	file_ostraka_v1_errors_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -971,7 +1133,7 @@ func file_ostraka_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_watch_proto_rawDesc), len(file_ostraka_v1_watch_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
