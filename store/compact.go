@@ -85,8 +85,8 @@ type MemoryStats struct {
 	Items    int64 // of items in memory, with their headers and padding; without large values
 	Index    int64 // of what finds keys, orders them and orders expiry times
 	Reserved int64 // of both, with holes and spare pages
-	Large    int64 // of values too large to lie with their items
-	Scans    int64 // of copies that views hold on the Go heap, beside all above
+	Large    int64 // of values too large to lie with their items, and of slots that were handed over to views
+	Scans    int64 // of copies that views of ranges show, beside all above
 	Copies   int64 // of all above what only open views show, and the store holds no more
 }
 
@@ -111,8 +111,8 @@ func (m *MemoryStats) Add(n MemoryStats) {
 func (s *Store) MemoryStats() MemoryStats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	m := MemoryStats{Large: s.items.largeBytes, Scans: s.rangesKept + s.viewsCopied}
-	m.Copies = m.Scans + s.viewsKept
+	m := MemoryStats{Large: s.items.largeBytes + s.viewsCopied, Scans: s.rangesKept,
+		Copies: s.rangesKept + s.viewsKept + s.viewsCopied}
 	u := s.items.cells.Usage()
 	m.Items, m.Reserved = u.Used, u.Resident
 	for _, u := range []arena.Usage{s.index.Usage(), s.byKey.Usage(), s.deadlines.Usage()} {

@@ -9,7 +9,7 @@
 // Replicas of a shard feed the same operations to their stores and must end up equal, byte for byte.
 // So nothing here reads a clock, a random source or the order of a map on the way to a result: time
 // arrives by SetTime, out of the log. Two things besides the operations decide results, and must
-// therefore be the same on all replicas of a shard: the set of owned slots, and the Limits. Limits taken
+// therefore be the same on all replicas of a shard: the owned and hidden slots, and the Limits. Limits taken
 // from a node's own configuration would make replicas differ; build stores with MaxLimits, or with limits
 // that are themselves replicated, and let a narrower bound travel inside the op (Op.ValueBytesMax).
 //
@@ -21,6 +21,14 @@
 //
 // A store is never emptied or refilled: a restore builds another one aside and the caller swaps
 // pointers. Readers of the old one finish undisturbed.
+//
+// # Moving slots
+//
+//	source   Export ─ Next, Next, … ─ Hide ─ Next ───────────► Disown
+//	                    │                     │
+//	target   Hide ─── Import, Import, … ─── Import ─ Reveal
+//
+// A hidden slot is part of the state, but is not served: see slots.go, then export.go and import.go.
 //
 // # Batches
 //
@@ -37,13 +45,15 @@
 // # History
 //
 // A store may note its changes in a History (KeepHistory), from which others follow it. It is no part of the store's state: two
-// stores are equal whatever their histories hold. Own and Disown are no changes of keys, and are not noted.
+// stores are equal whatever their histories hold. Slots that come or go, and imports, are not noted; Mark notes
+// what the caller wants followers to know of them.
 //
 // # Goroutines
 //
-// One goroutine writes: Own, Disown, SetTime, RaiseVersion, Apply, Reap, Freeze and KeepHistory belong to it, and History.Publish. Any
-// number of goroutines read beside it: Get, Peek, Inspect, Scan, Warm, Due, DueSlots, NextExpiry, Coldest, FirstToExpire, Owns
-// and the statistics. A View may be used and closed from any one goroutine. The package starts no goroutine, but for a Builder of a large store.
+// One goroutine writes: Own, Hide, Reveal, Disown, Import, SetTime, RaiseVersion, Mark, Apply, Reap, Freeze and
+// KeepHistory belong to it, and History.Publish. Any number of goroutines read beside it: Lookup, Get, Peek, Inspect,
+// Scan, Export, Warm, Due, DueSlots, NextExpiry, Coldest, FirstToExpire, Owns and the statistics. A View may be used
+// and closed from any one goroutine. The package starts no goroutine, but for a Builder of a large store.
 //
 // The writer works a change out before it takes the lock (nobody else can change what it read), so a value is hashed, and a large
 // one copied, while readers go on. Readers copy small values out while they hold the lock, since items move; large values

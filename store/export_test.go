@@ -19,7 +19,7 @@ func (s *Store) CheckInvariants() error {
 			return err
 		}
 	}
-	var sum Stats
+	var sum, hidden Stats
 	seen := map[arena.Ref]bool{}
 	large := map[uint32]bool{}
 	bytesInUse := int64(0)
@@ -50,7 +50,8 @@ func (s *Store) CheckInvariants() error {
 			}
 		}
 	}
-	owned := s.owned.list()
+	held := s.owned.union(&s.hidden)
+	owned := held.list()
 	if tables != len(owned) || leased != s.leased {
 		return fmt.Errorf("%d tables of %d owned slots, %d leased keys, want %d", tables, len(owned), s.leased, leased)
 	}
@@ -59,13 +60,21 @@ func (s *Store) CheckInvariants() error {
 		if err := s.checkTable(slot, t, use); err != nil {
 			return fmt.Errorf("slot %d: %w", slot, err)
 		}
-		sum = Stats{sum.Keys + t.stats.Keys, sum.Bytes + t.stats.Bytes, sum.Expiring + t.stats.Expiring, sum.Checksum + t.stats.Checksum}
+		if sum = sum.plus(t.stats); s.hidden.has(slot) {
+			hidden = hidden.plus(t.stats)
+		}
+	}
+	if hidden != s.hiddenStats || len(owned) != len(s.owned.list())+len(s.hidden.list()) {
+		return fmt.Errorf("hidden: %+v, want %+v; owned %v, hidden %v", s.hiddenStats, hidden, s.owned.list(), s.hidden.list())
 	}
 	if s.stats != sum || int64(s.byKey.Count()) != sum.Keys || int64(s.deadlines.Count()) != sum.Expiring {
 		return fmt.Errorf("store: %+v, %d in order, %d deadlines, its slots %+v", s.stats, s.byKey.Count(), s.deadlines.Count(), sum)
 	}
-	kept := int64(0)
+	kept, copied := int64(0), int64(0)
 	for _, v := range s.views {
+		for _, copies := range v.copies {
+			copied += copiedBytes(copies)
+		}
 		for slot, refs := range v.kept {
 			for _, ref := range refs {
 				if r, err := use(ref); err != nil || r.slot != slot || !v.needsLocked(slot, r.version) {
@@ -76,8 +85,8 @@ func (s *Store) CheckInvariants() error {
 			}
 		}
 	}
-	if kept != s.viewsKept {
-		return fmt.Errorf("%d bytes are kept for views, counted %d", kept, s.viewsKept)
+	if kept != s.viewsKept || copied != s.viewsCopied {
+		return fmt.Errorf("%d+%d bytes are kept for views, counted %d+%d", kept, copied, s.viewsKept, s.viewsCopied)
 	}
 	if used := s.items.cells.Usage().Used; used != bytesInUse {
 		return fmt.Errorf("items of %d bytes, cells of %d", bytesInUse, used)
@@ -116,7 +125,7 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 				if r.expiresAt < 0 {
 					attached++
 					lease, ok := s.leaseLocked(t, r.lease)
-					if !ok || lease.lease != nil || r.expiresAt != leaseMark(r.lease) {
+					if (!ok || lease.lease != nil) && s.owned.has(slot) || r.expiresAt != leaseMark(r.lease) {
 						fail(&r, "attached to what is missing or attached")
 					}
 				} else if earliest == 0 || r.expiresAt < earliest {
@@ -136,7 +145,7 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 	if stats != t.stats || earliest != t.nextExpiry {
 		return fmt.Errorf("%+v, next expiry %d, want %+v, %d", t.stats, t.nextExpiry, stats, earliest)
 	}
-	if _, scheduled := s.schedule.Get(slotDeadline{t.nextExpiry, slot}); scheduled != (earliest != 0) {
+	if _, scheduled := s.schedule.Get(slotDeadline{t.nextExpiry, slot}); scheduled != (earliest != 0 && s.owned.has(slot)) {
 		return fmt.Errorf("next expiry %d, scheduled %v", earliest, scheduled)
 	}
 	return nil

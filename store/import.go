@@ -35,8 +35,8 @@ func (s *Store) Import(slot uint16, item Item, shift Time) (delta uint64, err er
 		return delta, nil
 	}
 	next.fill(slot, &item)
-	if item.ExpiresAt != 0 {
-		if next.expiresAt += shift; next.expiresAt <= 0 {
+	if shifts(item.ExpiresAt) {
+		if next.expiresAt += shift; !shifts(next.expiresAt) {
 			return 0, fmt.Errorf("%w: expiry time %d shifted by %d is out of range", ErrItemInvalid, item.ExpiresAt, shift)
 		}
 	}
@@ -58,9 +58,13 @@ func (s *Store) Import(slot uint16, item Item, shift Time) (delta uint64, err er
 	return delta, nil
 }
 
+// shifts reports whether an import shifts an expiry time. One that is 146 million years away stays as it is: TTLs
+// saturate at the end of time, from where no shift could be added and taken off again.
+func shifts(expiresAt Time) bool { return expiresAt > 0 && expiresAt < 1<<62 }
+
 // unshiftedChecksum returns the checksum that an imported item has at its source, given the one it has here.
 func (r *record) unshiftedChecksum(checksum uint64, shift Time) uint64 {
-	if r.expiresAt <= 0 || shift == 0 {
+	if !shifts(r.expiresAt) || shift == 0 {
 		return checksum
 	}
 	return hashItem(r.key, r.value, r.version, r.expiresAt-shift)

@@ -16,7 +16,8 @@ type model struct {
 	time    store.Time
 	version store.Version
 	slots   map[uint16]map[string]modelItem // of the owned slots
-	leases  map[string]bool                 // every key that ever was one: others need not be looked for
+	hidden  map[uint16]map[string]modelItem
+	leases  map[string]bool // every key that ever was one: others need not be looked for
 }
 
 type modelItem struct {
@@ -27,16 +28,31 @@ type modelItem struct {
 }
 
 func newModel(limits store.Limits) *model {
-	return &model{limits: limits, slots: map[uint16]map[string]modelItem{}, leases: map[string]bool{}}
+	return &model{limits: limits, slots: map[uint16]map[string]modelItem{}, hidden: map[uint16]map[string]modelItem{},
+		leases: map[string]bool{}}
 }
 
 func (m *model) clone() *model {
 	c := *m
-	c.slots = map[uint16]map[string]modelItem{}
-	for slot, items := range m.slots {
-		c.slots[slot] = maps.Clone(items)
+	c.slots, c.hidden = maps.Clone(m.slots), maps.Clone(m.hidden)
+	for _, slots := range []map[uint16]map[string]modelItem{c.slots, c.hidden} {
+		for slot, items := range slots {
+			slots[slot] = maps.Clone(items)
+		}
 	}
 	return &c
+}
+
+// held returns the items of an owned or hidden slot, or nil.
+func (m *model) held(slot uint16) map[string]modelItem {
+	if items := m.slots[slot]; items != nil {
+		return items
+	}
+	return m.hidden[slot]
+}
+
+func modelItemOf(i store.Item) modelItem {
+	return modelItem{value: string(i.Value), version: i.Version, expiresAt: i.ExpiresAt, lease: string(i.Lease)}
 }
 
 // live returns a key's item if the key exists for a reader.
@@ -324,7 +340,7 @@ func (m *model) reap(slot uint16, cutoff store.Time, limit int) int {
 
 // slotStats leaves the checksum out.
 func (m *model) slotStats(slot uint16) (s store.Stats) {
-	for key, item := range m.slots[slot] {
+	for key, item := range m.held(slot) {
 		s.Keys++
 		s.Bytes += int64(len(key) + len(item.value) + len(item.lease))
 		if item.expiresAt > 0 || item.lease != "" {

@@ -106,6 +106,7 @@ type machine struct {
 	views []*frozen
 
 	ranges []*frozenRange
+	export *exporting
 }
 
 // TestRandomOperations compares a store with the model after every step: all results, all reads, all figures;
@@ -131,6 +132,12 @@ func TestRandomOperations(t *testing.T) {
 			"read":    m.readFrozen,
 			"restore": m.restore,
 			"page":    m.page,
+
+			"hide":   m.hide,
+			"reveal": m.reveal,
+			"import": m.importItems,
+			"export": m.exportSome,
+			"audit":  m.audit,
 
 			"freeze range": m.freezeRange,
 			"read range":   m.readRange,
@@ -179,15 +186,24 @@ func (m *machine) reap(t *rapid.T) {
 
 func (m *machine) own(slot uint16) {
 	m.store.Own(slot)
-	if m.model.slots[slot] == nil {
+	if m.model.held(slot) == nil {
 		m.model.slots[slot] = map[string]modelItem{}
 	}
 }
 
 func (m *machine) disown(t *rapid.T) {
 	slot := uint16(rapid.IntRange(0, randomSlots-1).Draw(t, "slot"))
+	if m.export != nil && m.model.held(slot) != nil {
+		m.export.ended = true
+	}
+	for _, f := range m.ranges {
+		if f.of == m.store {
+			delete(f.reads, slot)
+		}
+	}
 	m.store.Disown(slot)
 	delete(m.model.slots, slot)
+	delete(m.model.hidden, slot)
 }
 
 func (m *machine) raise(t *rapid.T) {
@@ -226,11 +242,11 @@ func (f *frozen) readNext(t *rapid.T, pass func(uint16, store.Item) error) {
 	f.left = f.left[1:]
 	got := map[string]modelItem{}
 	err := f.view.Slot(slot, func(i store.Item) error {
-		got[string(i.Key)] = modelItem{value: string(i.Value), version: i.Version, expiresAt: i.ExpiresAt, lease: string(i.Lease)}
+		got[string(i.Key)] = modelItemOf(i)
 		return pass(slot, i)
 	})
-	if err != nil || !maps.Equal(got, f.want.slots[slot]) {
-		t.Fatalf("view of slot %d: %v\n got %+v\nwant %+v", slot, err, got, f.want.slots[slot])
+	if err != nil || !maps.Equal(got, f.want.held(slot)) {
+		t.Fatalf("view of slot %d: %v\n got %+v\nwant %+v", slot, err, got, f.want.held(slot))
 	}
 }
 
@@ -243,6 +259,7 @@ func (m *machine) restore(t *rapid.T) {
 	}
 	b := store.NewBuilder(randomLimits)
 	b.Own(slots...)
+	b.Hide(slices.Collect(maps.Keys(f.want.hidden))...)
 	for len(f.left) > 0 {
 		f.readNext(t, b.Put)
 	}
@@ -255,7 +272,7 @@ func (m *machine) restore(t *rapid.T) {
 	}
 	f.view.Close()
 	m.views = slices.DeleteFunc(m.views, func(other *frozen) bool { return other == f })
-	m.store, m.model = s, f.want
+	m.store, m.model, m.export = s, f.want, nil
 }
 
 // page compares a bounded scan.
@@ -284,6 +301,14 @@ func (m *machine) check(t *rapid.T) {
 	}
 	if got, want := m.store.OwnedSlots(), slices.Sorted(maps.Keys(m.model.slots)); !slices.Equal(got, want) {
 		t.Fatalf("owns %v, want %v", got, want)
+	}
+	if got, want := m.store.HiddenSlots(), slices.Sorted(maps.Keys(m.model.hidden)); !slices.Equal(got, want) {
+		t.Fatalf("hides %v, want %v", got, want)
+	}
+	for _, v := range append(m.store.Coldest(8, 8), m.store.FirstToExpire(8)...) {
+		if m.model.slots[v.Slot] == nil {
+			t.Fatalf("%q of slot %d, which is not served, is offered for eviction", v.Key, v.Slot)
+		}
 	}
 	if err := m.store.CheckInvariants(); err != nil {
 		t.Fatal(err)
@@ -317,6 +342,10 @@ func (m *machine) checkKeys(t *rapid.T) {
 		if ok != exists || string(value) != item.value || meta != want {
 			t.Fatalf("%q: %q, %+v, %v, want %+v", key, value, meta, ok, item)
 		}
+		if _, status := m.store.LookupMeta(slot, []byte(key)); (status == store.StatusOK) != exists ||
+			(status == store.StatusNotOwned) != (m.model.slots[slot] == nil) {
+			t.Fatalf("%q: status %v, exists %v, served slots %v", key, status, exists, m.store.OwnedSlots())
+		}
 		_, presence := m.store.Inspect(slot, []byte(key))
 		_, held := m.model.slots[slot][key]
 		if (presence == store.Present) != exists || (presence == store.Absent) == held {
@@ -343,8 +372,8 @@ func (m *machine) checkStats(t *rapid.T) {
 
 func (m *model) checksum(t *rapid.T, slot uint16) uint64 {
 	b := store.NewBuilder(m.limits)
-	b.Own(slot)
-	for key, item := range m.slots[slot] {
+	b.Hide(slot)
+	for key, item := range m.held(slot) {
 		if err := b.Put(slot, store.Item{Key: []byte(key), Value: []byte(item.value), Version: item.version, ExpiresAt: item.expiresAt, Lease: []byte(item.lease)}); err != nil {
 			t.Fatal(err)
 		}

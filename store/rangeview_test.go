@@ -15,8 +15,11 @@ import (
 
 // frozenRange is an open view of a range, and what it must still show.
 type frozenRange struct {
-	view *store.RangeView
-	want []string
+	view  *store.RangeView
+	of    *store.Store
+	want  []string
+	reads map[uint16]bool // the slots that it shows and that were not dropped since
+	over  bool            // it must be broken
 }
 
 // rangeOf lists what a model shows of a range.
@@ -49,7 +52,11 @@ func (m *machine) freezeRange(t *rapid.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.ranges = append(m.ranges, &frozenRange{view: v, want: m.model.rangeOf(from, string(to), to == nil)})
+	f := &frozenRange{view: v, of: m.store, want: m.model.rangeOf(from, string(to), to == nil), reads: map[uint16]bool{}}
+	for slot := range m.model.slots {
+		f.reads[slot] = true
+	}
+	m.ranges = append(m.ranges, f)
 }
 
 // readRange reads another page of a view of a range. A step of TestRandomOperations.
@@ -64,13 +71,14 @@ func (m *machine) readRange(t *rapid.T) {
 		got = append(got, shown(string(key), string(value), m))
 		return true
 	})
-	if want := f.want[:min(limit, len(f.want))]; err != nil || !slices.Equal(got, want) {
-		t.Fatalf("view of a range at version %d: %v\n got %v\nwant %v", f.view.Version(), err, got, want)
+	switch want := f.want[:min(limit, len(f.want))]; {
+	case f.over && errors.Is(err, store.ErrViewBroken):
+	case f.over || err != nil || !slices.Equal(got, want):
+		t.Fatalf("view of a range at version %d: %v, want broken: %v\n got %v\nwant %v", f.view.Version(), err, f.over, got, want)
+	case !more && len(f.want) > len(got):
+		t.Fatalf("it is over with %v left", f.want[len(got):])
 	}
-	if f.want = f.want[len(got):]; !more && len(f.want) > 0 {
-		t.Fatalf("it is over with %v left", f.want)
-	}
-	if !more {
+	if f.want = f.want[len(got):]; !more || f.over {
 		f.view.Close()
 		m.ranges = slices.DeleteFunc(m.ranges, func(other *frozenRange) bool { return other == f })
 	}
