@@ -37,6 +37,10 @@ type Config struct {
 	// be a wrong clock, and waits for Host.DecideClock. Default DefaultClockStepMax.
 	ClockStepMax time.Duration
 
+	// OnMove is told of each move that a leader here has ended, and for how long callers had to wait for its slots: 0
+	// if they were not fenced, or by another leader. It must not block. Optional.
+	OnMove func(result MoveResult, fenced time.Duration)
+
 	Timing    Timing
 	Proposer  ProposerConfig
 	Snapshots SnapshotConfig
@@ -163,6 +167,9 @@ func (c *Config) withDefaults() (Config, error) {
 	d.ClockStepMax = cmp.Or(d.ClockStepMax, DefaultClockStepMax)
 	if d.FormatLevel == nil {
 		d.FormatLevel = func() uint32 { return 0 }
+	}
+	if d.OnMove == nil {
+		d.OnMove = func(MoveResult, time.Duration) {}
 	}
 	if d.Clock == nil {
 		d.Clock = NewSystemClock()

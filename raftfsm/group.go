@@ -84,8 +84,7 @@ func (g *Group) prepare(ctx context.Context, l *life, lead *leadTerm) error {
 	if err := g.startClock(ctx, l, lead); err != nil {
 		return err
 	}
-	m := l.fsm.machine.(*shardMachine)
-	if len(g.spec.Ranges) == 0 || len(m.Store().OwnedSlots()) > 0 {
+	if len(g.spec.Ranges) == 0 || !l.fsm.machine.(*shardMachine).Unborn() {
 		return nil
 	}
 	_, err := l.proposer.entry(ctx, &shardstate.Entry{Kind: shardstate.KindOwn, Time: lead.clock.Load().last, Ranges: g.spec.Ranges})
@@ -173,7 +172,9 @@ type Read struct {
 	ctx     context.Context
 	life    *life
 	machine *shardMachine
-	level   ReadLevel
+	// layout is the machine's from before Store was taken.
+	layout *shardstate.Layout
+	level  ReadLevel
 	// age: see Age. late is why the state may be older than was demanded.
 	age  time.Duration
 	aged bool
@@ -231,6 +232,7 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 	} else if err := r.lead(); err != nil {
 		return nil, err
 	}
+	r.layout = m.Layout()
 	r.Store = m.Store() // after the age: what it tells of is in any later state
 	r.opened = r.Store.Version()
 	return r, nil
@@ -349,14 +351,14 @@ func (r *Read) Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err er
 
 func (r *Read) get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error) {
 	slot := uint16(shard.SlotOf(key))
-	value, m, ok = r.Store.Get(slot, key, dst)
-	for own := false; ok && !own && r.expiredUnlogged(m); {
+	value, m, status := r.Store.Lookup(slot, key, dst)
+	for own := false; status == store.StatusOK && !own && r.expiredUnlogged(m); {
 		if own, err = r.logExpiry(); err != nil {
 			return dst, store.Meta{}, false, err
 		}
-		value, m, ok = r.Store.Get(slot, key, dst)
+		value, m, status = r.Store.Lookup(slot, key, dst)
 	}
-	return value, m, ok, r.checkOwned(slot, ok)
+	return value, m, status == store.StatusOK, r.checkOwned(slot, status)
 }
 
 // Peek is Get without the value.
@@ -373,14 +375,14 @@ func (r *Read) Peek(key []byte) (m store.Meta, ok bool, err error) {
 
 func (r *Read) peek(key []byte) (m store.Meta, ok bool, err error) {
 	slot := uint16(shard.SlotOf(key))
-	m, ok = r.Store.Peek(slot, key)
-	for own := false; ok && !own && r.expiredUnlogged(m); {
+	m, status := r.Store.LookupMeta(slot, key)
+	for own := false; status == store.StatusOK && !own && r.expiredUnlogged(m); {
 		if own, err = r.logExpiry(); err != nil {
 			return store.Meta{}, false, err
 		}
-		m, ok = r.Store.Peek(slot, key)
+		m, status = r.Store.LookupMeta(slot, key)
 	}
-	return m, ok, r.checkOwned(slot, ok)
+	return m, status == store.StatusOK, r.checkOwned(slot, status)
 }
 
 // expiredUnlogged holds for a key that has expired by this leader's clock, but not yet by the log's time.
@@ -419,12 +421,28 @@ func (r *Read) logExpiry() (own bool, err error) {
 	}
 }
 
-// checkOwned tells a missing key from one whose slot is another shard's.
-func (r *Read) checkOwned(slot uint16, found bool) error {
-	if found || r.Store.Owns(slot) {
+// checkOwned returns the error of a lookup in a slot that the shard does not serve.
+func (r *Read) checkOwned(slot uint16, status store.Status) error {
+	if status != store.StatusNotOwned {
 		return nil
 	}
+	if r.machine.Move().Fences(slot) {
+		return ErrSlotFenced
+	}
 	return fmt.Errorf("%w: slot %d does not belong to shard %d", shard.ErrStaleEpoch, slot, r.life.replica.group)
+}
+
+// CheckSlots returns nil if the replica has served exactly the slots of a shard.Shard.SlotsVersion ever since the read
+// was opened. Errors: shard.ErrStaleEpoch, which ErrSlotFenced is too.
+func (r *Read) CheckSlots(slotsVersion uint64) error {
+	switch {
+	case !r.layout.Settled || r.machine.Layout() != r.layout:
+		return ErrSlotFenced
+	case r.layout.SlotsVersion != slotsVersion:
+		return fmt.Errorf("%w: the slots of shard %d last changed at version %d, by the map at version %d",
+			shard.ErrStaleEpoch, r.life.replica.group, r.layout.SlotsVersion, slotsVersion)
+	}
+	return nil
 }
 
 // TTL returns what is left of a key's life by this node's view of shard time, at least 1 ms; 0: it has no end.
@@ -521,6 +539,10 @@ type Status struct {
 	Queue DelayStats
 	// ClockStep is a step of shard time that waits for Host.DecideClock; 0: none does. Only the leader knows it.
 	ClockStep time.Duration
+	// Move is the copy that this replica is making as a move's source; zero if none.
+	Move MoveProgress
+	// Hidden are the bytes of keys and values in slots that are moving in or out. Keys, Bytes and Expiring omit them.
+	Hidden uint64
 }
 
 // Status returns how this replica stands.
@@ -532,8 +554,12 @@ func (g *Group) Status() Status {
 			s.ClockStep = lead.clock.Load().held
 		}
 		st := m.Store()
-		stats := st.Stats()
-		s.Keys, s.Bytes, s.Expiring = uint64(stats.Keys), uint64(stats.Bytes), uint64(stats.Expiring)
+		if copied := l.copied.Load(); copied != nil {
+			s.Move = *copied
+		}
+		stats, hidden := st.Stats(), st.HiddenStats()
+		s.Keys, s.Bytes = uint64(max(stats.Keys-hidden.Keys, 0)), uint64(max(stats.Bytes-hidden.Bytes, 0))
+		s.Expiring, s.Hidden = uint64(max(stats.Expiring-hidden.Expiring, 0)), uint64(hidden.Bytes)
 		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.replica.host.Alarm(g.spec.Shard), st.Reads()
 	}
 	return s

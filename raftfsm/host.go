@@ -40,6 +40,8 @@ type Host struct {
 	snapshotPace *snapshotPace
 	// checkingClocks holds a token during DecideClock; metaChanged holds one after the cluster's state has changed.
 	checkingClocks, metaChanged chan struct{}
+	// movesDue holds a token when a move may have work to do.
+	movesDue chan struct{}
 
 	mu     sync.RWMutex
 	closed bool
@@ -56,7 +58,7 @@ func NewHost(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h := &Host{cfg: full, groups: make(map[shard.ID]*Group), snapshotPace: newSnapshotPace(full.Snapshots.BytesPerSecond),
-		checkingClocks: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1)}
+		checkingClocks: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1), movesDue: make(chan struct{}, 1)}
 	h.confirmer = newConfirmer(full.Node, full.Timing.Election, full.Transport.Confirm)
 	h.memory, h.auditor, h.verifier = newMemory(&full), newAuditor(full.Verify), newVerifier()
 	h.scheduler = newScheduler(h)

@@ -28,6 +28,7 @@ func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 	changed := func() {
 		m.changes.notify()
 		token(h.metaChanged)
+		token(h.movesDue)
 	}
 	m.replica = replica{host: h, group: shard.MetaGroup, id: id,
 		log:        h.cfg.Logger.With("shard", "meta", "replica", id),
@@ -202,6 +203,7 @@ func (m *Meta) commit(ctx context.Context, l *life, ent *metastate.Entry) (*Clus
 	if err := m.change(ctx, l, ent); err != nil {
 		return nil, err
 	}
+	l.announceCommit()
 	if state := m.State(); state != nil {
 		return state, nil
 	}

@@ -32,6 +32,7 @@ import (
 //	use        windows of counts of reads and writes end (use.go)
 //	verify     replicas of shards led here are compared, a few slots at a time (verify.go); auditor: what that takes is counted (audit.go)
 //	members    groups led here are brought in line with who the cluster's state says belongs to them (membership.go)
+//	moves      shards led here take their part in the moves of slots that the cluster's state plans (move.go)
 type scheduler struct {
 	host   *Host
 	ctx    context.Context
@@ -42,7 +43,8 @@ type scheduler struct {
 	// preferred returns each shard's preferred leader as the map in force says.
 	preferred atomic.Pointer[func() *shard.Map]
 	// cluster is what the members job goes by.
-	cluster atomic.Pointer[Cluster]
+	cluster   atomic.Pointer[Cluster]
+	movePeers atomic.Pointer[MovePeers]
 	// taken are the replicas' last snapshots, written the node's last writes. The snapshot job's goroutine only.
 	taken   map[*replica]taken
 	written lastWrite
@@ -73,6 +75,7 @@ func newScheduler(h *Host) *scheduler {
 	s.every(2*election, s.balance)
 	s.every(election/2, s.room)
 	s.every(election/4, s.reconcile)
+	s.everyOrOn(election/4, h.movesDue, s.moves)
 	s.every(useWindow, s.rotateUse)
 	s.jobs.Go(func() { h.auditor.run(s.ctx) })
 	if h.cfg.Verify.Every > 0 {
@@ -315,7 +318,7 @@ func (s *scheduler) balance() {
 		if !ok || now < s.moveAfter[g] || sh.Preferred == s.host.cfg.Node || !there(sh.Preferred) {
 			continue
 		}
-		if l, err := g.replica.leading(); err != nil || !l.rested(now) {
+		if l, err := g.replica.leading(); err != nil || !l.rested(now) || l.moving.Load() { // it would abort the move
 			continue
 		}
 		if err := g.TransferLeadership(sh.Preferred); err != nil {

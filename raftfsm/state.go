@@ -23,6 +23,10 @@ type (
 	Move = metastate.Move
 	// MoveResult is how a move ended.
 	MoveResult = metastate.MoveResult
+	// Marker is what a shard's history holds where slots have left or arrived.
+	Marker = shardstate.Marker
+	// SlotsState describes the latest change of the slots that a shard serves.
+	SlotsState = shardstate.SlotsState
 	// Session identifies a write, so that its retry is applied once.
 	Session = shardstate.Session
 	// SessionUnknownError is ErrSessionUnknown together with the shard's time.
@@ -54,6 +58,8 @@ const (
 var (
 	ErrSessionUnknown  = shardstate.ErrSessionUnknown
 	ErrResultForgotten = shardstate.ErrResultForgotten
+	ErrSlotFenced      = shardstate.ErrSlotFenced
+	ErrMoveRefused     = shardstate.ErrMoveRefused
 	ErrUnknownEntry    = codec.ErrUnknownEntry
 	ErrBadSnapshot     = codec.ErrBadSnapshot
 	ErrBadMeta         = metastate.ErrBadMeta
@@ -69,6 +75,9 @@ func EncodeState(s *ClusterState) []byte { return metastate.EncodeState(s) }
 
 // DecodeState is the inverse of EncodeState. It refuses a state that is not valid.
 func DecodeState(data []byte) (*ClusterState, error) { return metastate.DecodeState(data) }
+
+// DecodeMarker reads the value of a store.ChangeMarker.
+func DecodeMarker(value []byte) (Marker, error) { return shardstate.DecodeMarker(value) }
 
 // MembersOf returns a shard's replicas as members of its group.
 func MembersOf(s shard.Shard) []Member { return metastate.MembersOf(s) }

@@ -27,6 +27,9 @@ type metrics struct {
 
 	connections        prometheus.Gauge
 	refusedConnections prometheus.Counter
+
+	abortedMoves, movedBytes prometheus.Counter
+	fences                   prometheus.Histogram
 }
 
 // newMetrics registers all that exists before the node listens. statuses describes the node's replicas.
@@ -47,11 +50,19 @@ func newMetrics(node nodeView, statuses func() []raftfsm.Status) *metrics {
 			Help: "Open connections to the gRPC port."}),
 		refusedConnections: prometheus.NewCounter(prometheus.CounterOpts{Name: "ostraka_connections_refused_total",
 			Help: "Connections refused or closed because the connection limit was reached."}),
+		abortedMoves: prometheus.NewCounter(prometheus.CounterOpts{Name: "ostraka_moves_aborted_total",
+			Help: "Moves of slots that this node aborted, as their source's leader."}),
+		movedBytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "ostraka_moved_bytes_total",
+			Help: "Bytes of keys and values that this node moved to other shards, as their source's leader."}),
+		fences: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "ostraka_move_fence_seconds",
+			Help:    "Time from the fence of a move's slots until the map named their owner.",
+			Buckets: []float64{.002, .005, .01, .015, .02, .03, .04, .05, .075, .1, .15, .25, .5, 1, 2.5}}),
 	}
 	build := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "ostraka_build_info",
 		Help: "Always 1. The labels name the node and its build."}, []string{"node", "version"})
 	build.WithLabelValues(string(node.NodeID()), buildVersion()).Set(1)
 	m.registry.MustRegister(m.requests, m.errors, m.inFlight, m.panics, m.connections, m.refusedConnections, build,
+		m.abortedMoves, m.movedBytes, m.fences,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		newReplicaCollector(statuses), newNodeCollector(node), newMemoryCollector(node), newExpiryCollector(node),
 		newLogCollector(fromHost(node, (*raftfsm.Host).LogStats)), newVerifyCollector(node), newAlarmCollector(node))
@@ -61,6 +72,17 @@ func newMetrics(node nodeView, statuses func() []raftfsm.Status) *metrics {
 // watchTransport registers the metrics of the traffic between nodes.
 func (m *metrics) watchTransport(stats func() map[shard.NodeID]transport.PeerStats) {
 	m.registry.MustRegister(newPeerCollector(stats), newTrafficCollector(stats))
+}
+
+// moveEnded is raftfsm.Config.OnMove.
+func (m *metrics) moveEnded(r raftfsm.MoveResult, fenced time.Duration) {
+	if r.Aborted != "" {
+		m.abortedMoves.Inc()
+	}
+	m.movedBytes.Add(float64(r.Bytes))
+	if fenced > 0 {
+		m.fences.Observe(fenced.Seconds())
+	}
 }
 
 // began counts a call as in flight until the function that it returns is called.

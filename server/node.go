@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/reflection"
@@ -61,7 +62,8 @@ func (n *Node) controlConfig() control.Config {
 			StallMax: c.stallMax, Sync: syncModes[c.Sync]},
 		Host: raftfsm.Config{Clock: c.Clock, HistoryBytes: c.WatchHistoryBytes, Timing: c.Timing, Proposer: c.Proposer,
 			Snapshots: c.Snapshots, Verify: c.Verify, Reaping: c.Reaping, MaxMemory: c.MaxMemory,
-			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax},
+			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax,
+			OnMove: func(r raftfsm.MoveResult, fenced time.Duration) { n.metrics.moveEnded(r, fenced) }},
 		OnJoin:      n.reserveDescriptors,
 		OnReadiness: n.health.report,
 	}

@@ -200,7 +200,8 @@ func TestDiffNamesEachMoveOnce(t *testing.T) {
 	shards[1].Replicas = []Replica{{1, "n1", true}, {2, "n2", true}, {9, "n3", false}}            // 3 replaced in place by 9
 	shards[0].Ranges = []Range{{13000, SlotCount}, {4000, 8000}, {100, 200}}                      // gets 100..199
 	shards[1].Ranges = []Range{{8000, 11000}, {200, 4000}, {0, 100}}                              // gives to 2 and 3
-	shards = append(shards, Shard{3, []Range{{11000, 13000}}, []Replica{{10, "n1", true}}, "n1"}) // new
+	shards = append(shards, Shard{ID: 3, Ranges: []Range{{11000, 13000}},
+		Replicas: []Replica{{10, "n1", true}}, Preferred: "n1"}) // new
 	to := mustMap(t, 2, threeNodes(), shards)
 	want := Diff{
 		Slots: []SlotMove{

@@ -57,6 +57,18 @@ const (
 	Downtime = false
 	// OneClock: a new leader goes by the fastest of the clocks that it has read.
 	OneClock = false
+	// Fence: a move's fence does not stop writes.
+	Fence = false
+	// Release: a new leader aborts a move that its predecessor has released.
+	Release = false
+	// MoveID: a shard takes chunks that belong to an earlier move.
+	MoveID = false
+	// MoveCounter: a move's target raises its counter only to the versions of the keys that it imports.
+	MoveCounter = false
+	// MoveTime: a move ignores that its two shards have different times.
+	MoveTime = false
+	// Born: a shard that has given all its slots away takes its first ones again.
+	Born = false
 	// MemoryBit: when a replica applies a write of the key "{TAG}rot/ID" with its own id, a bit of the value flips in its memory. It is not a
 	// measure that is taken out, but what the comparison of replicas must find.
 	MemoryBit = false

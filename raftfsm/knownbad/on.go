@@ -37,6 +37,12 @@ var (
 	RetryTable     = on("retry-table")
 	Downtime       = on("downtime")
 	OneClock       = on("one-clock")
+	Fence          = on("fence")
+	Release        = on("release")
+	MoveID         = on("move-id")
+	MoveCounter    = on("move-counter")
+	MoveTime       = on("move-time")
+	Born           = on("born")
 	MemoryBit      = on("memory-bit")
 )
 

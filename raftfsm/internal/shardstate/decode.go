@@ -64,6 +64,11 @@ func (ent *Entry) decode(data []byte) error {
 	case KindClock:
 		want = 4
 		ent.Offset = store.Time(r.Int())
+	case KindMove:
+		want = 4
+		if step := r.Bytes(); r.Err == nil {
+			ent.Step, r.Err = DecodeStep(step)
+		}
 	default:
 		return fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
 	}

@@ -8,5 +8,5 @@
 //	                          Machine.Freeze ─► Snapshot.Persist ─► bytes ─► Machine.Load
 //
 // Start reading at machine.go. entry.go and snapshot.go draw the formats, and session.go explains how a retried write
-// is applied once.
+// is applied once, and move.go how slots move between shards.
 package shardstate

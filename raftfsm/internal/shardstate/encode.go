@@ -73,6 +73,9 @@ func (e *Encoder) Encode(ent *Entry) ([]byte, error) {
 	case KindClock:
 		e.begin(entryWall, ent.Kind, ent.Time, 1)
 		e.buf = codec.AppendInt(e.buf, int64(ent.Offset))
+	case KindMove:
+		e.begin(entryWall, ent.Kind, ent.Time, 1)
+		e.buf = codec.AppendBytes(e.buf, ent.Step.Encode())
 	default:
 		return nil, fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
 	}

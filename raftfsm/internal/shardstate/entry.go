@@ -9,8 +9,8 @@ import (
 //
 //	[format, kind, time, payload…]
 //
-//	format  1, 2 for ops with sessions, 3, or 4 for a clock entry
-//	kind    1 ops, 2 own, 3 tick, 4 reap, 5 clock
+//	format  1, 2 for ops with sessions, 3, or 4 for clock and move entries
+//	kind    1 ops, 2 own, 3 tick, 4 reap, 5 clock, 6 move
 //	time    shard time in milliseconds, stamped by the leader, never below an earlier entry's
 //
 //	ops     [op, op, …]         op = [kind, flags, client, request, lowest, attempt, key, value, old, delta, ttl,
@@ -19,6 +19,7 @@ import (
 //	tick    nothing             moves shard time on
 //	reap    slot, cutoff, limit removes expired keys; with limit 0 it marks an audit of the slots [slot, cutoff)
 //	clock   offset              moves shard time on, and sets its offset to the wall clock
+//	move    step                bytes: one step of a move of slots (step.go)
 //
 // In format 2, which nobody writes below format level 2:
 //
@@ -42,7 +43,7 @@ import (
 //
 // An unknown format, kind or number of fields stops the replica.
 const (
-	// entryWall is the format of clock entries, the highest.
+	// entryWall is the format of clock and move entries, the highest.
 	entryWall = 4
 	// entryFull is the format of ops with batches or leases.
 	entryFull = 3
@@ -60,6 +61,7 @@ const (
 	KindTick  Kind = 3
 	KindReap  Kind = 4
 	KindClock Kind = 5
+	KindMove  Kind = 6
 )
 
 // hasFormat reports whether entries of the kind exist in a format.
@@ -67,7 +69,7 @@ func (k Kind) hasFormat(format uint64) bool {
 	switch k {
 	case KindOps:
 		return entryPlain <= format && format <= entryFull
-	case KindClock:
+	case KindClock, KindMove:
 		return format == entryWall
 	}
 	return format == entryPlain
@@ -117,6 +119,7 @@ type Entry struct {
 	Cutoff   store.Time
 	Limit    int
 	Offset   store.Time
+	Step     *Step
 }
 
 // MarkEntry is the mark for the slots [from, to).

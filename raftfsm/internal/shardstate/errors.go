@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -13,6 +14,8 @@ var (
 	ErrSessionUnknown = errors.New("the session is unknown or has expired")
 	// ErrResultForgotten: this attempt was not applied; an earlier one may have been, but its result is no longer kept.
 	ErrResultForgotten = errors.New("the result of the write's earlier attempt is no longer kept")
+	// ErrSlotFenced: the slot is about to move to another shard, unless the move is aborted. Retry shortly.
+	ErrSlotFenced = fmt.Errorf("%w: the key's slot is being moved", shard.ErrStaleEpoch)
 )
 
 // SessionUnknownError is ErrSessionUnknown together with the shard's time.

@@ -13,9 +13,9 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// Machine is the replicated state of one shard: its store, its sessions and the offset of its time.
+// Machine is the replicated state of one shard: its store, its sessions, the offset of its time and its latest move.
 //
-// Apply, Freeze and Load run on one goroutine. Store, Offset, History and Reached may be called from any.
+// Apply, Freeze and Load run on one goroutine. Store, Offset, History, Reached, Move and Layout may be called from any.
 type Machine struct {
 	shard shard.ID
 	// replica is used by known-bad builds alone: see knownbad.ApplyOrder and knownbad.MemoryBit.
@@ -23,6 +23,8 @@ type Machine struct {
 	// store is behind a pointer because Load builds another aside and swaps it in.
 	store    atomic.Pointer[store.Store]
 	offset   atomic.Pointer[store.Time]
+	move     atomic.Pointer[MoveState]
+	layout   atomic.Pointer[Layout]
 	reached  atomic.Uint64
 	history  *store.History
 	sessions *sessionTable
@@ -47,6 +49,8 @@ var formatLimits = store.MaxLimits()
 // New returns the empty machine of a shard's replica.
 func New(id shard.ID, replica shard.ReplicaID) *Machine {
 	m := &Machine{shard: id, replica: replica}
+	m.unsettle()
+	m.publishMove(new(MoveState))
 	m.swap(store.New(formatLimits), newSessionTable(formatBounds))
 	return m
 }
@@ -72,6 +76,14 @@ func (m *Machine) Reached() uint64 { return m.reached.Load() }
 func (m *Machine) swap(s *store.Store, sessions *sessionTable) {
 	if m.history != nil {
 		s.KeepHistory(m.history)
+		if move := m.Move(); move.ID != 0 && move.Phase != Fenced && len(s.OwnedSlots()) == 0 {
+			// Imports raise the version, but nothing has changed since the last marker.
+			at := store.Position{Version: store.Version(move.Slots.Version)}
+			if at.Version > 0 {
+				at.Index = store.LastIndex
+			}
+			m.history.Reset(at)
+		}
 	}
 	if old := m.store.Swap(s); old != nil && old != s {
 		old.BreakRanges() // their readers would hold on to all of its memory
@@ -120,8 +132,8 @@ type Reaped int
 // Mark is the response to a mark: the caller should audit the slots [From, To) before it applies anything else.
 type Mark struct{ From, To uint16 }
 
-// Apply applies the entry at an index. The response is Results, Reaped, Mark or nil, by the entry's kind. An error
-// wraps codec.ErrUnknownEntry, and the replica must stop.
+// Apply applies the entry at an index. The response is Results, Reaped, Mark, StepResult or nil, by the entry's kind.
+// An error wraps codec.ErrUnknownEntry, and the replica must stop.
 func (m *Machine) Apply(index uint64, data []byte) (any, error) {
 	ent := entries.Get().(*Entry)
 	defer ent.release()
@@ -146,7 +158,7 @@ func (m *Machine) applyEntry(s *store.Store, ent *Entry) (any, error) {
 		return m.applyOps(s, ent)
 	case KindOwn:
 		// Every leader that finds its shard without slots proposes this; only the first counts.
-		if len(s.OwnedSlots()) == 0 {
+		if m.Unborn() {
 			for _, r := range ent.Ranges {
 				for slot := r.From; slot < r.To; slot++ {
 					s.Own(slot)
@@ -159,6 +171,8 @@ func (m *Machine) applyEntry(s *store.Store, ent *Entry) (any, error) {
 	case KindClock:
 		m.offset.Store(new(ent.Offset))
 		return nil, nil
+	case KindMove:
+		return m.applyStep(s, ent.Step), nil
 	case KindReap:
 		if ent.isMark() {
 			return Mark{From: ent.Slot, To: uint16(min(max(ent.Cutoff, 0), store.SlotCount))}, nil
@@ -166,6 +180,12 @@ func (m *Machine) applyEntry(s *store.Store, ent *Entry) (any, error) {
 		return Reaped(s.Reap(ent.Slot, ent.Cutoff, ent.Limit)), nil
 	}
 	return nil, fmt.Errorf("%w: kind %d", codec.ErrUnknownEntry, ent.Kind)
+}
+
+// Unborn reports whether the shard has yet to take its first slots, unlike one that has given them all away. It may be
+// called from any goroutine.
+func (m *Machine) Unborn() bool {
+	return (m.Move().ID == 0 || knownbad.Born) && len(m.Store().OwnedSlots()) == 0
 }
 
 func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
@@ -184,11 +204,13 @@ func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
 			return nil, fmt.Errorf("%w: %w", codec.ErrUnknownEntry, err)
 		}
 		slot := places[i%store.WarmMax].Slot
+		var why refusal
 		if op.row == noRow || knownbad.RetryTable {
-			m.applyOp(s, slot, &op.Op, &r.All[i])
-			continue
+			why = m.applyOp(s, slot, &op.Op, &r.All[i])
+		} else {
+			why = m.applyOnce(s, ent, op, slot, &r.All[i])
 		}
-		if why := m.applyOnce(s, ent, op, slot, &r.All[i]); why != notRefused {
+		if why != notRefused {
 			r.refuse(i, why)
 		}
 	}
@@ -198,15 +220,19 @@ func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
 	return r, nil
 }
 
-func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *store.Result) {
+func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *store.Result) refusal {
 	if op.Batch != nil {
 		if _, _, crosses := CrossSlot(op.Batch); crosses { // a server has refused it before
 			result.Status = store.StatusInvalid
-			return
+			return notRefused
 		}
 	}
 	s.ApplyInto(result, slot, op)
 	m.flipBit(s, op.Key)
+	if result.Status == store.StatusNotOwned && m.Move().Fences(slot) {
+		return refusedFenced
+	}
+	return notRefused
 }
 
 // CrossSlot returns two keys of a batch that are in different slots, if there are any. Such a batch is invalid: a slot
@@ -255,14 +281,17 @@ func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint
 	case why != notRefused:
 		return why
 	case known != nil:
-		if *result = f.session.result(known); !answers(result, &op.Op) {
+		if *result = f.session.result(known); result.Status != store.StatusNotOwned && !answers(result, &op.Op) {
 			*result = store.Result{Status: store.StatusInvalid}
 		}
 		return notRefused
 	}
-	m.applyOp(s, slot, &op.Op, result)
-	// A write to another shard's slot leaves no record: it is retried there.
-	if result.Status != store.StatusNotOwned {
+	if why := m.applyOp(s, slot, &op.Op, result); why != notRefused {
+		return why
+	}
+	// A write to another shard's slot is retried there, and needs no record. But the client of a retry takes this
+	// result to mean that no attempt will ever be applied here, even if the slot comes back.
+	if result.Status != store.StatusNotOwned || op.Session.Attempt > 1 && m.Move().ID != 0 {
 		t.keep(f.session, at, op.Session.Request, slot, result)
 		f.evictions = t.evictions // it may have made others go, not this one
 	}

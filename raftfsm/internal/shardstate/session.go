@@ -67,7 +67,7 @@ const (
 	trimRecords = 32
 )
 
-// refusal says why a write of a session was not applied.
+// refusal says why a write was not applied.
 type refusal uint8
 
 const (
@@ -76,6 +76,8 @@ const (
 	refusedUnknown
 	// refusedForgotten: the result is no longer kept, or nobody waits for it.
 	refusedForgotten
+	// refusedFenced: the slot is being handed over, and may yet stay.
+	refusedFenced
 )
 
 // err is the refusal of a write, at shard time now.
@@ -85,6 +87,8 @@ func (r refusal) err(now store.Time, attempt uint32) error {
 		return &SessionUnknownError{Now: now, Resent: attempt > 1}
 	case refusedForgotten:
 		return ErrResultForgotten
+	case refusedFenced:
+		return ErrSlotFenced
 	}
 	return nil
 }

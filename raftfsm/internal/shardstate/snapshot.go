@@ -19,8 +19,9 @@ import (
 // here catch a writer's fault.
 //
 //	[format, shard, index, time, version]        header
-//	[format, shard, index, time, version, offset]  in format 4
-//	[tagSlot, slot]                              for each owned slot, in ascending order:
+//	[format, shard, index, time, version, offset]  in format 4, if there is an offset
+//	[tagMove, state]                             in format 4, if there was a move: it says which slots are hidden
+//	[tagSlot, slot]                              for each slot, served or hidden, in ascending order:
 //	  [tagItem, key, value, version, expiresAt]    its items
 //	  [tagItem, key, value, version, 0, lease]     from format 3 on: those attached to a lease
 //	sessions                                     from format 2 on: sessionsnapshot.go
@@ -28,8 +29,8 @@ import (
 //	[tagEnd, slots, items, sessions, results]    from format 2 on
 //
 // Slots are contiguous, so that one can be moved or checked by itself. A snapshot has the lowest format that can hold
-// it: 2 for sessions, 3 for leases or batch results, 4 for an offset. Each of those exists only from that format level
-// on, so every node can read it.
+// it: 2 for sessions, 3 for leases or batch results, 4 for an offset or a move. Each of those exists only from that
+// format level on, so every node can read it.
 const (
 	snapshotWall  = 4
 	snapshotFull  = 3
@@ -42,7 +43,9 @@ const (
 	tagSessions = 4
 	tagSession  = 5
 	tagRecord   = 6
+	tagMove     = 7
 
+	headerFields   = 5
 	itemFields     = 5
 	attachedFields = 6
 
@@ -55,13 +58,14 @@ type Snapshot struct {
 	index    uint64
 	view     *store.View
 	offset   *store.Time
+	move     *MoveState
 	sessions frozenSessions
 }
 
 // Freeze captures the state as the snapshot at an index, in O(slots).
 func (m *Machine) Freeze(index uint64) *Snapshot {
 	return &Snapshot{shard: m.shard, index: index, view: m.store.Load().Freeze(), offset: m.offset.Load(),
-		sessions: m.sessions.freeze()}
+		move: m.Move(), sessions: m.sessions.freeze()}
 }
 
 // SharedBytes is how much of it is shared with the store, and is copied when overwritten.
@@ -81,7 +85,11 @@ func (f *Snapshot) Persist(out io.Writer) error {
 	var item []byte
 	w.Enc.UseCompactInts(true)
 	format := f.format()
-	w.Array(headerFields(format))
+	if f.offset != nil {
+		w.Array(headerFields + 1)
+	} else {
+		w.Array(headerFields)
+	}
 	w.Uint(format)
 	w.Uint(uint64(f.shard))
 	w.Uint(f.index)
@@ -89,6 +97,11 @@ func (f *Snapshot) Persist(out io.Writer) error {
 	w.Uint(uint64(f.view.Version()))
 	if f.offset != nil {
 		w.Int(int64(*f.offset))
+	}
+	if f.move.ID != 0 {
+		w.Array(2)
+		w.Uint(tagMove)
+		w.Bytes(marshal(f.move))
 	}
 	slots, items := 0, 0
 	step := func() {
@@ -110,7 +123,7 @@ func (f *Snapshot) Persist(out io.Writer) error {
 			}
 			items++
 			step()
-			item = appendItem(item[:0], &it)
+			item = AppendItem(item[:0], &it)
 			_, err := buffered.Write(item)
 			return err
 		})
@@ -140,7 +153,7 @@ func (f *Snapshot) Persist(out io.Writer) error {
 // format is the lowest that can hold the state.
 func (f *Snapshot) format() uint64 {
 	switch {
-	case f.offset != nil:
+	case f.offset != nil, f.move.ID != 0:
 		return snapshotWall
 	case f.view.Leased() > 0:
 		return snapshotFull
@@ -148,14 +161,8 @@ func (f *Snapshot) format() uint64 {
 	return f.sessions.format()
 }
 
-func headerFields(format uint64) int {
-	if format == snapshotWall {
-		return 6
-	}
-	return 5
-}
-
-func appendItem(b []byte, it *store.Item) []byte {
+// AppendItem encodes an item, for a snapshot or a move's chunk.
+func AppendItem(b []byte, it *store.Item) []byte {
 	fields := itemFields
 	if it.Lease != nil {
 		fields = attachedFields
@@ -167,6 +174,24 @@ func appendItem(b []byte, it *store.Item) []byte {
 		b = codec.AppendBytes(b, it.Lease)
 	}
 	return b
+}
+
+var errNoItem = errors.New("not an item")
+
+// readItem is the inverse of AppendItem. The item's slices alias the reader's data.
+func readItem(r *codec.Reader) store.Item {
+	n := r.Array(attachedFields)
+	if r.Uint() != tagItem || n < itemFields {
+		r.Fail(errNoItem)
+		return store.Item{}
+	}
+	it := store.Item{Key: r.Bytes(), Value: r.Bytes(), Version: store.Version(r.Uint()), ExpiresAt: store.Time(r.Int())}
+	if n == attachedFields {
+		if it.Lease = r.Bytes(); len(it.Lease) == 0 {
+			r.Fail(errNoItem)
+		}
+	}
+	return it
 }
 
 // Load replaces the state with that of a snapshot, and returns its index. The store is built aside and swapped in only
@@ -185,7 +210,10 @@ func (m *Machine) Load(source io.Reader) (uint64, error) {
 	}
 	m.reached.Store(state.index)
 	m.offset.Store(state.offset)
+	m.unsettle()
+	m.move.Store(state.move)
 	m.swap(state.store, state.sessions)
+	m.publishMove(state.move)
 	return state.index, nil
 }
 
@@ -194,12 +222,14 @@ type restoredShard struct {
 	index    uint64
 	store    *store.Store
 	offset   *store.Time
+	move     *MoveState
 	sessions *sessionTable
 }
 
 // readSnapshot decodes a shard's snapshot into a new store and its sessions.
 func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (restoredShard, error) {
-	r := snapshotReader{source: source, dec: msgpack.NewDecoder(source), bytesMax: formatLimits.ValueBytesMax}
+	r := snapshotReader{source: source, dec: msgpack.NewDecoder(source), bytesMax: formatLimits.ValueBytesMax,
+		move: new(MoveState)}
 	refuse := func(err error) (restoredShard, error) {
 		return restoredShard{}, fmt.Errorf("%w: %w", codec.ErrBadSnapshot, err)
 	}
@@ -208,7 +238,7 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (rest
 	case r.err != nil: // told below
 	case format < snapshotPlain || format > snapshotWall:
 		return refuse(fmt.Errorf("format %d, this build reads up to %d", format, snapshotWall))
-	case n != headerFields(format):
+	case n != headerFields && (n != headerFields+1 || format != snapshotWall):
 		return refuse(fmt.Errorf("header of %d fields", n))
 	case got != uint64(id):
 		return refuse(fmt.Errorf("it belongs to shard %d, not %d", got, id))
@@ -218,7 +248,7 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (rest
 	r.at = store.Time(r.int())
 	version := store.Version(r.uint())
 	var offset *store.Time
-	if format == snapshotWall {
+	if n > headerFields {
 		offset = new(store.Time(r.int()))
 	}
 	b, sessions := store.NewBuilder(formatLimits), newSessionBuilder(bounds)
@@ -229,7 +259,7 @@ func readSnapshot(source *bufio.Reader, id shard.ID, bounds sessionBounds) (rest
 	if err != nil {
 		return refuse(err)
 	}
-	return restoredShard{index: index, store: built, offset: offset, sessions: sessions.table}, nil
+	return restoredShard{index: index, store: built, offset: offset, move: r.move, sessions: sessions.table}, nil
 }
 
 // snapshotReader reads a snapshot's fields and keeps the first error.
@@ -242,6 +272,7 @@ type snapshotReader struct {
 	// Of the header.
 	format uint64
 	at     store.Time
+	move   *MoveState
 }
 
 func (r *snapshotReader) arrayLen() int {
@@ -313,6 +344,8 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 		switch {
 		case r.err != nil:
 			return r.err
+		case tag == tagMove && n == 2 && r.format >= snapshotWall && slots == 0:
+			r.move, err = decodeMoveState(r.bytes())
 		case tag == tagSlot && n == 2 && !sessions.begun:
 			next := r.uint()
 			if r.err == nil && (next >= store.SlotCount || int(next) <= slot) {
@@ -320,7 +353,9 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 			}
 			slot = int(next)
 			slots++
-			b.Own(uint16(slot))
+			if b.Own(uint16(slot)); r.move.hides(uint16(slot)) {
+				b.Hide(uint16(slot))
+			}
 		case tag == tagItem && (n == itemFields || n == attachedFields && r.format >= snapshotFull) && !sessions.begun:
 			items++
 			err = r.item(b, slot, n == attachedFields)
@@ -355,15 +390,8 @@ func (r *snapshotReader) bufferedItems(b *store.Builder, slot int) (items int, e
 	window, _ := r.source.Peek(r.source.Buffered())
 	for left := len(window); ; items++ {
 		f := codec.Reader{Data: window[len(window)-left:]}
-		n := f.Array(attachedFields)
-		if f.Uint() != tagItem || n != itemFields && (n != attachedFields || r.format < snapshotFull) {
-			break
-		}
-		it := store.Item{Key: f.Bytes(), Value: f.Bytes(), Version: store.Version(f.Uint()), ExpiresAt: store.Time(f.Int())}
-		if n == attachedFields {
-			it.Lease = f.Bytes()
-		}
-		if f.Err != nil || n == attachedFields && it.Lease == nil {
+		it := readItem(&f)
+		if f.Err != nil || it.Lease != nil && r.format < snapshotFull {
 			break
 		}
 		if err := put(b, slot, &it); err != nil {

@@ -134,6 +134,7 @@ func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 	view := &clusterView{node: n, part: part}
 	part.host.SetCluster(view)
 	part.host.SetVerifyPeers(view)
+	part.host.SetMovePeers(view)
 	n.background.Go(func() { n.followMeta(part) })
 	n.background.Go(func() { n.keepReplicas(part) })
 	return nil

@@ -176,6 +176,7 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 func (n *Node) Register(s grpc.ServiceRegistrar) {
 	ostrakapb.RegisterRaftServer(s, &raftService{Transport: n.transport, node: n})
 	ostrakapb.RegisterMembersServer(s, &membersService{node: n})
+	ostrakapb.RegisterMovesServer(s, &movesService{members: &membersService{node: n}})
 }
 
 // Start starts the node's replicas, if it is a member of a cluster, and the search for its peers.
