@@ -72,6 +72,236 @@ func (ClockDecision) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
+type QuorumsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the groups that this node leads, without asking others.
+	Local         bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuorumsRequest) Reset() {
+	*x = QuorumsRequest{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuorumsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuorumsRequest) ProtoMessage() {}
+
+func (x *QuorumsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuorumsRequest.ProtoReflect.Descriptor instead.
+func (*QuorumsRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *QuorumsRequest) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+type QuorumsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The meta group (0) and every shard, retired ones too.
+	Quorums []*Quorum `protobuf:"bytes,1,rep,name=quorums,proto3" json:"quorums,omitempty"`
+	// The node that answers, and its cluster.
+	Node          string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuorumsResponse) Reset() {
+	*x = QuorumsResponse{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuorumsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuorumsResponse) ProtoMessage() {}
+
+func (x *QuorumsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuorumsResponse.ProtoReflect.Descriptor instead.
+func (*QuorumsResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *QuorumsResponse) GetQuorums() []*Quorum {
+	if x != nil {
+		return x.Quorums
+	}
+	return nil
+}
+
+func (x *QuorumsResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *QuorumsResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+type Quorum struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Term  uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	// The voters of the latest Raft configuration. Empty if no leader was reached.
+	Voters []*QuorumVoter `protobuf:"bytes,3,rep,name=voters,proto3" json:"voters,omitempty"`
+	// That configuration is not committed yet.
+	Changing      bool `protobuf:"varint,4,opt,name=changing,proto3" json:"changing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Quorum) Reset() {
+	*x = Quorum{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quorum) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quorum) ProtoMessage() {}
+
+func (x *Quorum) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quorum.ProtoReflect.Descriptor instead.
+func (*Quorum) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Quorum) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Quorum) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Quorum) GetVoters() []*QuorumVoter {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *Quorum) GetChanging() bool {
+	if x != nil {
+		return x.Changing
+	}
+	return false
+}
+
+type QuorumVoter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The voter is reachable and has caught up with the leader's log.
+	Ready         bool `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuorumVoter) Reset() {
+	*x = QuorumVoter{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuorumVoter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuorumVoter) ProtoMessage() {}
+
+func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuorumVoter.ProtoReflect.Descriptor instead.
+func (*QuorumVoter) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *QuorumVoter) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *QuorumVoter) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
 type DecideClockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only for the shards that this node leads.
@@ -83,7 +313,7 @@ type DecideClockRequest struct {
 
 func (x *DecideClockRequest) Reset() {
 	*x = DecideClockRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -95,7 +325,7 @@ func (x *DecideClockRequest) String() string {
 func (*DecideClockRequest) ProtoMessage() {}
 
 func (x *DecideClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -108,7 +338,7 @@ func (x *DecideClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideClockRequest.ProtoReflect.Descriptor instead.
 func (*DecideClockRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DecideClockRequest) GetLocal() bool {
@@ -135,7 +365,7 @@ type DecideClockResponse struct {
 
 func (x *DecideClockResponse) Reset() {
 	*x = DecideClockResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -147,7 +377,7 @@ func (x *DecideClockResponse) String() string {
 func (*DecideClockResponse) ProtoMessage() {}
 
 func (x *DecideClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -160,7 +390,7 @@ func (x *DecideClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideClockResponse.ProtoReflect.Descriptor instead.
 func (*DecideClockResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DecideClockResponse) GetShards() []uint32 {
@@ -182,7 +412,7 @@ type ConfigureRequest struct {
 
 func (x *ConfigureRequest) Reset() {
 	*x = ConfigureRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -194,7 +424,7 @@ func (x *ConfigureRequest) String() string {
 func (*ConfigureRequest) ProtoMessage() {}
 
 func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -207,7 +437,7 @@ func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureRequest.ProtoReflect.Descriptor instead.
 func (*ConfigureRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConfigureRequest) GetForwarded() bool {
@@ -234,7 +464,7 @@ type ConfigureResponse struct {
 
 func (x *ConfigureResponse) Reset() {
 	*x = ConfigureResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -246,7 +476,7 @@ func (x *ConfigureResponse) String() string {
 func (*ConfigureResponse) ProtoMessage() {}
 
 func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -259,7 +489,7 @@ func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureResponse.ProtoReflect.Descriptor instead.
 func (*ConfigureResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ConfigureResponse) GetEviction() string {
@@ -279,7 +509,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -291,7 +521,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -304,7 +534,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UpgradeRequest) GetForwarded() bool {
@@ -325,7 +555,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +567,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +580,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpgradeResponse) GetBefore() uint32 {
@@ -381,7 +611,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -393,7 +623,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -406,7 +636,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UsageRequest) GetLocal() bool {
@@ -448,7 +678,7 @@ type SlotUsage struct {
 
 func (x *SlotUsage) Reset() {
 	*x = SlotUsage{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +690,7 @@ func (x *SlotUsage) String() string {
 func (*SlotUsage) ProtoMessage() {}
 
 func (x *SlotUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +703,7 @@ func (x *SlotUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotUsage.ProtoReflect.Descriptor instead.
 func (*SlotUsage) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SlotUsage) GetShard() uint32 {
@@ -540,7 +770,7 @@ type HotKey struct {
 
 func (x *HotKey) Reset() {
 	*x = HotKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +782,7 @@ func (x *HotKey) String() string {
 func (*HotKey) ProtoMessage() {}
 
 func (x *HotKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +795,7 @@ func (x *HotKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotKey.ProtoReflect.Descriptor instead.
 func (*HotKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HotKey) GetShard() uint32 {
@@ -623,7 +853,7 @@ type LargeKey struct {
 
 func (x *LargeKey) Reset() {
 	*x = LargeKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +865,7 @@ func (x *LargeKey) String() string {
 func (*LargeKey) ProtoMessage() {}
 
 func (x *LargeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +878,7 @@ func (x *LargeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LargeKey.ProtoReflect.Descriptor instead.
 func (*LargeKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LargeKey) GetShard() uint32 {
@@ -693,7 +923,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +935,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +948,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UsageResponse) GetSlots() []*SlotUsage {
@@ -762,7 +992,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +1004,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +1017,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VerifyRequest) GetShard() uint32 {
@@ -830,7 +1060,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +1072,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +1085,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VerifyResponse) GetFrom() uint32 {
@@ -933,7 +1163,7 @@ type VerifiedReplica struct {
 
 func (x *VerifiedReplica) Reset() {
 	*x = VerifiedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1175,7 @@ func (x *VerifiedReplica) String() string {
 func (*VerifiedReplica) ProtoMessage() {}
 
 func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1188,7 @@ func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifiedReplica.ProtoReflect.Descriptor instead.
 func (*VerifiedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VerifiedReplica) GetReplica() uint64 {
@@ -998,7 +1228,7 @@ type SlotDifference struct {
 
 func (x *SlotDifference) Reset() {
 	*x = SlotDifference{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1240,7 @@ func (x *SlotDifference) String() string {
 func (*SlotDifference) ProtoMessage() {}
 
 func (x *SlotDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1253,7 @@ func (x *SlotDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotDifference.ProtoReflect.Descriptor instead.
 func (*SlotDifference) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SlotDifference) GetSlot() uint32 {
@@ -1072,7 +1302,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1314,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1327,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeSpec) GetId() string {
@@ -1134,7 +1364,7 @@ type BootstrapRequest struct {
 
 func (x *BootstrapRequest) Reset() {
 	*x = BootstrapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1376,7 @@ func (x *BootstrapRequest) String() string {
 func (*BootstrapRequest) ProtoMessage() {}
 
 func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1389,7 @@ func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapRequest.ProtoReflect.Descriptor instead.
 func (*BootstrapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BootstrapRequest) GetNodes() []*NodeSpec {
@@ -1198,7 +1428,7 @@ type BootstrapResponse struct {
 
 func (x *BootstrapResponse) Reset() {
 	*x = BootstrapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1440,7 @@ func (x *BootstrapResponse) String() string {
 func (*BootstrapResponse) ProtoMessage() {}
 
 func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1453,7 @@ func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapResponse.ProtoReflect.Descriptor instead.
 func (*BootstrapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BootstrapResponse) GetClusterId() string {
@@ -1271,7 +1501,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1513,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1526,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StatusRequest) GetLocal() bool {
@@ -1338,7 +1568,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1580,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1593,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeStatus) GetId() string {
@@ -1495,7 +1725,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1737,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1750,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReplicaStatus) GetShard() uint32 {
@@ -1637,7 +1867,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1879,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1892,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1765,7 +1995,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +2007,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +2020,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -1880,7 +2110,7 @@ type MapRequest struct {
 
 func (x *MapRequest) Reset() {
 	*x = MapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +2122,7 @@ func (x *MapRequest) String() string {
 func (*MapRequest) ProtoMessage() {}
 
 func (x *MapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2135,7 @@ func (x *MapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRequest.ProtoReflect.Descriptor instead.
 func (*MapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MapRequest) GetKnownEpoch() uint64 {
@@ -1926,7 +2156,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2168,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2181,7 @@ func (x *SlotRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
 func (*SlotRange) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SlotRange) GetFrom() uint32 {
@@ -1979,7 +2209,7 @@ type MapReplica struct {
 
 func (x *MapReplica) Reset() {
 	*x = MapReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2221,7 @@ func (x *MapReplica) String() string {
 func (*MapReplica) ProtoMessage() {}
 
 func (x *MapReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2234,7 @@ func (x *MapReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapReplica.ProtoReflect.Descriptor instead.
 func (*MapReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MapReplica) GetId() uint64 {
@@ -2044,7 +2274,7 @@ type MapShard struct {
 
 func (x *MapShard) Reset() {
 	*x = MapShard{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2286,7 @@ func (x *MapShard) String() string {
 func (*MapShard) ProtoMessage() {}
 
 func (x *MapShard) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2299,7 @@ func (x *MapShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapShard.ProtoReflect.Descriptor instead.
 func (*MapShard) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MapShard) GetId() uint32 {
@@ -2127,7 +2357,7 @@ type MapNode struct {
 
 func (x *MapNode) Reset() {
 	*x = MapNode{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2369,7 @@ func (x *MapNode) String() string {
 func (*MapNode) ProtoMessage() {}
 
 func (x *MapNode) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2382,7 @@ func (x *MapNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapNode.ProtoReflect.Descriptor instead.
 func (*MapNode) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MapNode) GetId() string {
@@ -2202,7 +2432,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2214,7 +2444,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2227,7 +2457,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Map) GetFormat() uint32 {
@@ -2271,7 +2501,7 @@ type LeaderHint struct {
 
 func (x *LeaderHint) Reset() {
 	*x = LeaderHint{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2513,7 @@ func (x *LeaderHint) String() string {
 func (*LeaderHint) ProtoMessage() {}
 
 func (x *LeaderHint) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2526,7 @@ func (x *LeaderHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderHint.ProtoReflect.Descriptor instead.
 func (*LeaderHint) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LeaderHint) GetShard() uint32 {
@@ -2337,7 +2567,7 @@ type MapResponse struct {
 
 func (x *MapResponse) Reset() {
 	*x = MapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2579,7 @@ func (x *MapResponse) String() string {
 func (*MapResponse) ProtoMessage() {}
 
 func (x *MapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2592,7 @@ func (x *MapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapResponse.ProtoReflect.Descriptor instead.
 func (*MapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MapResponse) GetClusterId() string {
@@ -2420,7 +2650,7 @@ type ReplaceRequest struct {
 
 func (x *ReplaceRequest) Reset() {
 	*x = ReplaceRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2432,7 +2662,7 @@ func (x *ReplaceRequest) String() string {
 func (*ReplaceRequest) ProtoMessage() {}
 
 func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2445,7 +2675,7 @@ func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReplaceRequest) GetNode() string {
@@ -2482,7 +2712,7 @@ type ReplacedReplica struct {
 
 func (x *ReplacedReplica) Reset() {
 	*x = ReplacedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2494,7 +2724,7 @@ func (x *ReplacedReplica) String() string {
 func (*ReplacedReplica) ProtoMessage() {}
 
 func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2507,7 +2737,7 @@ func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacedReplica.ProtoReflect.Descriptor instead.
 func (*ReplacedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReplacedReplica) GetShard() uint32 {
@@ -2540,7 +2770,7 @@ type ReplaceResponse struct {
 
 func (x *ReplaceResponse) Reset() {
 	*x = ReplaceResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2782,7 @@ func (x *ReplaceResponse) String() string {
 func (*ReplaceResponse) ProtoMessage() {}
 
 func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2795,7 @@ func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplaceResponse) GetReplaced() []*ReplacedReplica {
@@ -2580,7 +2810,22 @@ var File_ostraka_v1_admin_proto protoreflect.FileDescriptor
 const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ostraka/v1/admin.proto\x12\n" +
-	"ostraka.v1\x1a\x15ostraka/v1/jobs.proto\"a\n" +
+	"ostraka.v1\x1a\x15ostraka/v1/jobs.proto\"&\n" +
+	"\x0eQuorumsRequest\x12\x14\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"r\n" +
+	"\x0fQuorumsResponse\x12,\n" +
+	"\aquorums\x18\x01 \x03(\v2\x12.ostraka.v1.QuorumR\aquorums\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\"\x7f\n" +
+	"\x06Quorum\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12/\n" +
+	"\x06voters\x18\x03 \x03(\v2\x17.ostraka.v1.QuorumVoterR\x06voters\x12\x1a\n" +
+	"\bchanging\x18\x04 \x01(\bR\bchanging\"7\n" +
+	"\vQuorumVoter\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\bR\x05ready\"a\n" +
 	"\x12DecideClockRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x125\n" +
 	"\bdecision\x18\x02 \x01(\x0e2\x19.ostraka.v1.ClockDecisionR\bdecision\"-\n" +
@@ -2795,14 +3040,15 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06Verify\x12\x19.ostraka.v1.VerifyRequest\x1a\x1a.ostraka.v1.VerifyResponse\x12<\n" +
 	"\x05Usage\x12\x18.ostraka.v1.UsageRequest\x1a\x19.ostraka.v1.UsageResponse\x12B\n" +
 	"\aUpgrade\x12\x1a.ostraka.v1.UpgradeRequest\x1a\x1b.ostraka.v1.UpgradeResponse\x12H\n" +
-	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2\xb6\x03\n" +
+	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2\xfa\x03\n" +
 	"\aCluster\x12N\n" +
 	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponse\x12?\n" +
 	"\x06Change\x12\x19.ostraka.v1.ChangeRequest\x1a\x1a.ostraka.v1.ChangeResponse\x129\n" +
 	"\x04Jobs\x12\x17.ostraka.v1.JobsRequest\x1a\x18.ostraka.v1.JobsResponse\x12H\n" +
 	"\tCancelJob\x12\x1c.ostraka.v1.CancelJobRequest\x1a\x1d.ostraka.v1.CancelJobResponse\x12Q\n" +
 	"\fSetBalancing\x12\x1f.ostraka.v1.SetBalancingRequest\x1a .ostraka.v1.SetBalancingResponse\x12B\n" +
-	"\aObserve\x12\x1a.ostraka.v1.ObserveRequest\x1a\x1b.ostraka.v1.ObserveResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\aObserve\x12\x1a.ostraka.v1.ObserveRequest\x1a\x1b.ostraka.v1.ObserveResponse\x12B\n" +
+	"\aQuorums\x12\x1a.ostraka.v1.QuorumsRequest\x1a\x1b.ostraka.v1.QuorumsResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_admin_proto_rawDescOnce sync.Once
@@ -2817,110 +3063,118 @@ func file_ostraka_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_ostraka_v1_admin_proto_goTypes = []any{
 	(ClockDecision)(0),           // 0: ostraka.v1.ClockDecision
-	(*DecideClockRequest)(nil),   // 1: ostraka.v1.DecideClockRequest
-	(*DecideClockResponse)(nil),  // 2: ostraka.v1.DecideClockResponse
-	(*ConfigureRequest)(nil),     // 3: ostraka.v1.ConfigureRequest
-	(*ConfigureResponse)(nil),    // 4: ostraka.v1.ConfigureResponse
-	(*UpgradeRequest)(nil),       // 5: ostraka.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),      // 6: ostraka.v1.UpgradeResponse
-	(*UsageRequest)(nil),         // 7: ostraka.v1.UsageRequest
-	(*SlotUsage)(nil),            // 8: ostraka.v1.SlotUsage
-	(*HotKey)(nil),               // 9: ostraka.v1.HotKey
-	(*LargeKey)(nil),             // 10: ostraka.v1.LargeKey
-	(*UsageResponse)(nil),        // 11: ostraka.v1.UsageResponse
-	(*VerifyRequest)(nil),        // 12: ostraka.v1.VerifyRequest
-	(*VerifyResponse)(nil),       // 13: ostraka.v1.VerifyResponse
-	(*VerifiedReplica)(nil),      // 14: ostraka.v1.VerifiedReplica
-	(*SlotDifference)(nil),       // 15: ostraka.v1.SlotDifference
-	(*NodeSpec)(nil),             // 16: ostraka.v1.NodeSpec
-	(*BootstrapRequest)(nil),     // 17: ostraka.v1.BootstrapRequest
-	(*BootstrapResponse)(nil),    // 18: ostraka.v1.BootstrapResponse
-	(*StatusRequest)(nil),        // 19: ostraka.v1.StatusRequest
-	(*NodeStatus)(nil),           // 20: ostraka.v1.NodeStatus
-	(*ReplicaStatus)(nil),        // 21: ostraka.v1.ReplicaStatus
-	(*ShardStatus)(nil),          // 22: ostraka.v1.ShardStatus
-	(*StatusResponse)(nil),       // 23: ostraka.v1.StatusResponse
-	(*MapRequest)(nil),           // 24: ostraka.v1.MapRequest
-	(*SlotRange)(nil),            // 25: ostraka.v1.SlotRange
-	(*MapReplica)(nil),           // 26: ostraka.v1.MapReplica
-	(*MapShard)(nil),             // 27: ostraka.v1.MapShard
-	(*MapNode)(nil),              // 28: ostraka.v1.MapNode
-	(*Map)(nil),                  // 29: ostraka.v1.Map
-	(*LeaderHint)(nil),           // 30: ostraka.v1.LeaderHint
-	(*MapResponse)(nil),          // 31: ostraka.v1.MapResponse
-	(*ReplaceRequest)(nil),       // 32: ostraka.v1.ReplaceRequest
-	(*ReplacedReplica)(nil),      // 33: ostraka.v1.ReplacedReplica
-	(*ReplaceResponse)(nil),      // 34: ostraka.v1.ReplaceResponse
-	(*Balancing)(nil),            // 35: ostraka.v1.Balancing
-	(*Job)(nil),                  // 36: ostraka.v1.Job
-	(*ChangeRequest)(nil),        // 37: ostraka.v1.ChangeRequest
-	(*JobsRequest)(nil),          // 38: ostraka.v1.JobsRequest
-	(*CancelJobRequest)(nil),     // 39: ostraka.v1.CancelJobRequest
-	(*SetBalancingRequest)(nil),  // 40: ostraka.v1.SetBalancingRequest
-	(*ObserveRequest)(nil),       // 41: ostraka.v1.ObserveRequest
-	(*ChangeResponse)(nil),       // 42: ostraka.v1.ChangeResponse
-	(*JobsResponse)(nil),         // 43: ostraka.v1.JobsResponse
-	(*CancelJobResponse)(nil),    // 44: ostraka.v1.CancelJobResponse
-	(*SetBalancingResponse)(nil), // 45: ostraka.v1.SetBalancingResponse
-	(*ObserveResponse)(nil),      // 46: ostraka.v1.ObserveResponse
+	(*QuorumsRequest)(nil),       // 1: ostraka.v1.QuorumsRequest
+	(*QuorumsResponse)(nil),      // 2: ostraka.v1.QuorumsResponse
+	(*Quorum)(nil),               // 3: ostraka.v1.Quorum
+	(*QuorumVoter)(nil),          // 4: ostraka.v1.QuorumVoter
+	(*DecideClockRequest)(nil),   // 5: ostraka.v1.DecideClockRequest
+	(*DecideClockResponse)(nil),  // 6: ostraka.v1.DecideClockResponse
+	(*ConfigureRequest)(nil),     // 7: ostraka.v1.ConfigureRequest
+	(*ConfigureResponse)(nil),    // 8: ostraka.v1.ConfigureResponse
+	(*UpgradeRequest)(nil),       // 9: ostraka.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),      // 10: ostraka.v1.UpgradeResponse
+	(*UsageRequest)(nil),         // 11: ostraka.v1.UsageRequest
+	(*SlotUsage)(nil),            // 12: ostraka.v1.SlotUsage
+	(*HotKey)(nil),               // 13: ostraka.v1.HotKey
+	(*LargeKey)(nil),             // 14: ostraka.v1.LargeKey
+	(*UsageResponse)(nil),        // 15: ostraka.v1.UsageResponse
+	(*VerifyRequest)(nil),        // 16: ostraka.v1.VerifyRequest
+	(*VerifyResponse)(nil),       // 17: ostraka.v1.VerifyResponse
+	(*VerifiedReplica)(nil),      // 18: ostraka.v1.VerifiedReplica
+	(*SlotDifference)(nil),       // 19: ostraka.v1.SlotDifference
+	(*NodeSpec)(nil),             // 20: ostraka.v1.NodeSpec
+	(*BootstrapRequest)(nil),     // 21: ostraka.v1.BootstrapRequest
+	(*BootstrapResponse)(nil),    // 22: ostraka.v1.BootstrapResponse
+	(*StatusRequest)(nil),        // 23: ostraka.v1.StatusRequest
+	(*NodeStatus)(nil),           // 24: ostraka.v1.NodeStatus
+	(*ReplicaStatus)(nil),        // 25: ostraka.v1.ReplicaStatus
+	(*ShardStatus)(nil),          // 26: ostraka.v1.ShardStatus
+	(*StatusResponse)(nil),       // 27: ostraka.v1.StatusResponse
+	(*MapRequest)(nil),           // 28: ostraka.v1.MapRequest
+	(*SlotRange)(nil),            // 29: ostraka.v1.SlotRange
+	(*MapReplica)(nil),           // 30: ostraka.v1.MapReplica
+	(*MapShard)(nil),             // 31: ostraka.v1.MapShard
+	(*MapNode)(nil),              // 32: ostraka.v1.MapNode
+	(*Map)(nil),                  // 33: ostraka.v1.Map
+	(*LeaderHint)(nil),           // 34: ostraka.v1.LeaderHint
+	(*MapResponse)(nil),          // 35: ostraka.v1.MapResponse
+	(*ReplaceRequest)(nil),       // 36: ostraka.v1.ReplaceRequest
+	(*ReplacedReplica)(nil),      // 37: ostraka.v1.ReplacedReplica
+	(*ReplaceResponse)(nil),      // 38: ostraka.v1.ReplaceResponse
+	(*Balancing)(nil),            // 39: ostraka.v1.Balancing
+	(*Job)(nil),                  // 40: ostraka.v1.Job
+	(*ChangeRequest)(nil),        // 41: ostraka.v1.ChangeRequest
+	(*JobsRequest)(nil),          // 42: ostraka.v1.JobsRequest
+	(*CancelJobRequest)(nil),     // 43: ostraka.v1.CancelJobRequest
+	(*SetBalancingRequest)(nil),  // 44: ostraka.v1.SetBalancingRequest
+	(*ObserveRequest)(nil),       // 45: ostraka.v1.ObserveRequest
+	(*ChangeResponse)(nil),       // 46: ostraka.v1.ChangeResponse
+	(*JobsResponse)(nil),         // 47: ostraka.v1.JobsResponse
+	(*CancelJobResponse)(nil),    // 48: ostraka.v1.CancelJobResponse
+	(*SetBalancingResponse)(nil), // 49: ostraka.v1.SetBalancingResponse
+	(*ObserveResponse)(nil),      // 50: ostraka.v1.ObserveResponse
 }
 var file_ostraka_v1_admin_proto_depIdxs = []int32{
-	0,  // 0: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
-	8,  // 1: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
-	9,  // 2: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
-	10, // 3: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
-	14, // 4: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
-	15, // 5: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
-	16, // 6: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
-	21, // 7: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
-	20, // 8: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
-	22, // 9: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
-	22, // 10: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
-	35, // 11: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
-	36, // 12: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
-	25, // 13: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
-	26, // 14: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
-	28, // 15: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
-	27, // 16: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
-	29, // 17: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
-	30, // 18: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
-	33, // 19: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
-	17, // 20: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
-	19, // 21: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
-	24, // 22: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
-	32, // 23: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
-	12, // 24: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
-	7,  // 25: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
-	5,  // 26: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
-	3,  // 27: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	1,  // 28: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
-	37, // 29: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
-	38, // 30: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
-	39, // 31: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
-	40, // 32: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
-	41, // 33: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
-	18, // 34: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
-	23, // 35: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
-	31, // 36: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
-	34, // 37: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
-	13, // 38: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
-	11, // 39: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
-	6,  // 40: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
-	4,  // 41: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	2,  // 42: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
-	42, // 43: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
-	43, // 44: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
-	44, // 45: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
-	45, // 46: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
-	46, // 47: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
-	34, // [34:48] is the sub-list for method output_type
-	20, // [20:34] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	3,  // 0: ostraka.v1.QuorumsResponse.quorums:type_name -> ostraka.v1.Quorum
+	4,  // 1: ostraka.v1.Quorum.voters:type_name -> ostraka.v1.QuorumVoter
+	0,  // 2: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
+	12, // 3: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
+	13, // 4: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
+	14, // 5: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
+	18, // 6: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
+	19, // 7: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
+	20, // 8: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
+	25, // 9: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
+	24, // 10: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
+	26, // 11: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
+	26, // 12: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
+	39, // 13: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
+	40, // 14: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
+	29, // 15: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
+	30, // 16: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
+	32, // 17: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
+	31, // 18: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
+	33, // 19: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
+	34, // 20: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
+	37, // 21: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
+	21, // 22: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
+	23, // 23: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
+	28, // 24: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
+	36, // 25: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
+	16, // 26: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
+	11, // 27: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
+	9,  // 28: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
+	7,  // 29: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
+	5,  // 30: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	41, // 31: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
+	42, // 32: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
+	43, // 33: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
+	44, // 34: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
+	45, // 35: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
+	1,  // 36: ostraka.v1.Cluster.Quorums:input_type -> ostraka.v1.QuorumsRequest
+	22, // 37: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
+	27, // 38: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
+	35, // 39: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
+	38, // 40: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
+	17, // 41: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
+	15, // 42: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
+	10, // 43: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
+	8,  // 44: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
+	6,  // 45: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	46, // 46: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
+	47, // 47: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
+	48, // 48: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
+	49, // 49: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
+	50, // 50: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
+	2,  // 51: ostraka.v1.Cluster.Quorums:output_type -> ostraka.v1.QuorumsResponse
+	37, // [37:52] is the sub-list for method output_type
+	22, // [22:37] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_admin_proto_init() }
@@ -2929,14 +3183,14 @@ func file_ostraka_v1_admin_proto_init() {
 		return
 	}
 	file_ostraka_v1_jobs_proto_init()
-	file_ostraka_v1_admin_proto_msgTypes[31].OneofWrappers = []any{}
+	file_ostraka_v1_admin_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_admin_proto_rawDesc), len(file_ostraka_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   34,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -419,6 +419,7 @@ const (
 	Cluster_CancelJob_FullMethodName    = "/ostraka.v1.Cluster/CancelJob"
 	Cluster_SetBalancing_FullMethodName = "/ostraka.v1.Cluster/SetBalancing"
 	Cluster_Observe_FullMethodName      = "/ostraka.v1.Cluster/Observe"
+	Cluster_Quorums_FullMethodName      = "/ostraka.v1.Cluster/Quorums"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -441,6 +442,9 @@ type ClusterClient interface {
 	SetBalancing(ctx context.Context, in *SetBalancingRequest, opts ...grpc.CallOption) (*SetBalancingResponse, error)
 	// Observe returns what the meta leader needs to know of the answering node to plan. Nodes call it on each other.
 	Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (*ObserveResponse, error)
+	// Quorums lists the voters of every group as its leader sees them, which tells whether a node can be stopped. It needs
+	// format level 4.
+	Quorums(ctx context.Context, in *QuorumsRequest, opts ...grpc.CallOption) (*QuorumsResponse, error)
 }
 
 type clusterClient struct {
@@ -511,6 +515,16 @@ func (c *clusterClient) Observe(ctx context.Context, in *ObserveRequest, opts ..
 	return out, nil
 }
 
+func (c *clusterClient) Quorums(ctx context.Context, in *QuorumsRequest, opts ...grpc.CallOption) (*QuorumsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(QuorumsResponse)
+	err := c.cc.Invoke(ctx, Cluster_Quorums_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -531,6 +545,9 @@ type ClusterServer interface {
 	SetBalancing(context.Context, *SetBalancingRequest) (*SetBalancingResponse, error)
 	// Observe returns what the meta leader needs to know of the answering node to plan. Nodes call it on each other.
 	Observe(context.Context, *ObserveRequest) (*ObserveResponse, error)
+	// Quorums lists the voters of every group as its leader sees them, which tells whether a node can be stopped. It needs
+	// format level 4.
+	Quorums(context.Context, *QuorumsRequest) (*QuorumsResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -558,6 +575,9 @@ func (UnimplementedClusterServer) SetBalancing(context.Context, *SetBalancingReq
 }
 func (UnimplementedClusterServer) Observe(context.Context, *ObserveRequest) (*ObserveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Observe not implemented")
+}
+func (UnimplementedClusterServer) Quorums(context.Context, *QuorumsRequest) (*QuorumsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Quorums not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -688,6 +708,24 @@ func _Cluster_Observe_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Quorums_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(QuorumsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Quorums(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Quorums_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Quorums(ctx, req.(*QuorumsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -718,6 +756,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Observe",
 			Handler:    _Cluster_Observe_Handler,
+		},
+		{
+			MethodName: "Quorums",
+			Handler:    _Cluster_Quorums_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
