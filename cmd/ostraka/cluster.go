@@ -26,13 +26,14 @@ const (
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cluster",
-		Short:   "Create, inspect and maintain a cluster",
+		Short:   "Create, inspect, scale and maintain a cluster",
 		Example: "  ostraka cluster bootstrap --nodes n1=a:7400,n2=b:7400,n3=c:7400\n  ostraka cluster status",
 		Args:    noSuchCommand,
 		RunE:    help,
 	}
-	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.replaceCommand(), a.verifyCommand(), a.slotsCommand(),
-		a.configureCommand(), a.upgradeCommand(), a.clockCommand())
+	cmd.AddCommand(a.bootstrapCommand(), a.statusCommand(), a.addNodeCommand(), a.removeNodeCommand(),
+		a.reshardCommand(), a.moveCommand(), a.jobsCommand(), a.canStopCommand(), a.replaceCommand(), a.verifyCommand(),
+		a.slotsCommand(), a.configureCommand(), a.upgradeCommand(), a.clockCommand())
 	return cmd
 }
 
@@ -54,7 +55,7 @@ safe: it finishes an interrupted bootstrap, or confirms a complete one.`,
 	flags := cmd.Flags()
 	flags.StringSliceVar(&nodes, "nodes", nil, "`id=host:port` of each node, comma-separated")
 	flags.StringSliceVar(&zones, "zones", nil, "`id=zone` of each node, to spread replicas over zones")
-	flags.IntVar(&spec.Shards, "shards", 0, "number of shards, 1 to 256; cannot be changed later "+
+	flags.IntVar(&spec.Shards, "shards", 0, "number of shards, 1 to 256 "+
 		"(default the fewest that load all nodes equally: 1 for three nodes)")
 	flags.IntVar(&spec.Replicas, "replicas", 0,
 		"replicas of each shard, 1 to 7 (default 3, or the number of nodes if that is less)")
@@ -140,7 +141,7 @@ func (a *app) statusCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show nodes and shards",
+		Short: "Show nodes, shards and running jobs",
 		Long: `Shows the state of all nodes and shards. Any node can answer, but one that is not yet in a cluster
 knows only itself. A shard's keys and bytes are as its leader counts them.`,
 		Example: "  ostraka cluster status\n  ostraka cluster status --json | jq '.shards[] | select(.leader == \"\")'",
@@ -173,6 +174,9 @@ func (a *app) printStatus(s *client.Status) error {
 		if s.Eviction != "" && s.Eviction != client.EvictNone {
 			fmt.Fprintf(t, ", eviction %s", s.Eviction)
 		}
+		if s.Balancing != nil && !s.Balancing.Balancer {
+			fmt.Fprint(t, ", balancer off")
+		}
 		fmt.Fprint(t, "\n\n")
 	}
 	fmt.Fprintln(t, "NODE\tADDRESS\tSTATE\tZONE\tLEADS\tMEMORY\tBUILD")
@@ -181,8 +185,12 @@ func (a *app) printStatus(s *client.Status) error {
 		leads[sh.Leader]++
 	}
 	for _, n := range s.Nodes {
+		state := n.State
+		if n.Leaving {
+			state += ", leaving"
+		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
-			n.ID, n.Address, n.State, orDash(n.Zone), leads[n.ID], memoryOf(n), orDash(n.Build))
+			n.ID, n.Address, state, orDash(n.Zone), leads[n.ID], memoryOf(n), orDash(n.Build))
 	}
 	for _, n := range s.Nodes {
 		if n.MetaReplica != "" && n.MetaReplica != "ok" {
@@ -205,6 +213,8 @@ func (a *app) printStatus(s *client.Status) error {
 	case len(s.Shards) == 0 &&
 		slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.State == "starting" }):
 		fmt.Fprintln(t, "\nnot serving yet: the node is starting and replays its log first")
+	case len(s.Nodes) == 1 && s.Nodes[0].State == "removed":
+		fmt.Fprintln(t, "\nthis node was removed from the cluster: stop it and delete its data directory")
 	case len(s.Shards) == 0:
 		fmt.Fprintln(t, "\nnot serving yet: if `ostraka cluster bootstrap` was interrupted, run it again")
 	case next > s.FormatLevel:
@@ -215,8 +225,19 @@ func (a *app) printStatus(s *client.Status) error {
 		fmt.Fprintln(t, "\nSHARD\tSLOTS\tLEADER\tREPLICAS\tTERM\tKEYS\tBYTES")
 	}
 	for _, sh := range s.Shards {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%d\t%d\t%s\n", sh.ID, strings.Join(sh.Ranges, ","), orDash(sh.Leader),
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%d\t%d\t%s\n", sh.ID, slotsOf(sh), orDash(sh.Leader),
 			replicaNames(sh.Replicas), sh.Term, sh.Keys, readableBytes(sh.Bytes))
+	}
+	if len(s.RetiredShards) > 0 {
+		ids := make([]string, len(s.RetiredShards))
+		for i, sh := range s.RetiredShards {
+			ids[i] = fmt.Sprint(sh.ID)
+		}
+		fmt.Fprintf(t, "\nretired shards, kept for an hour to answer retries and watches: %s\n", strings.Join(ids, ", "))
+	}
+	if len(s.Jobs) > 0 {
+		fmt.Fprintln(t)
+		printJobs(t, s.Jobs)
 	}
 	for _, sh := range s.Shards {
 		if sh.Alarm != "" {
@@ -225,6 +246,15 @@ func (a *app) printStatus(s *client.Status) error {
 	}
 	printClockSteps(t, s.Shards)
 	return t.Flush()
+}
+
+// slotsOf lists a shard's slots, or counts them if the list would be too long for the table. --json has them all.
+func slotsOf(sh client.ShardStatus) string {
+	const rangesMax = 3
+	if len(sh.Ranges) > rangesMax {
+		return fmt.Sprintf("%d in %d ranges", sh.Slots, len(sh.Ranges))
+	}
+	return orDash(strings.Join(sh.Ranges, ","))
 }
 
 // memoryOf is what a node uses of what it may.

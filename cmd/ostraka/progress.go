@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
@@ -65,4 +66,18 @@ func (p *progress) end() {
 	if p.bar != nil {
 		p.bar.Clear()
 	}
+}
+
+// statusLine is a line on the terminal that each new text replaces.
+type statusLine struct {
+	out   io.Writer
+	shown bool
+}
+
+// show replaces the line; an empty text removes it. Wrapping is off meanwhile, or the start of a long line would stay.
+func (l *statusLine) show(text string) {
+	if l.shown || text != "" {
+		fmt.Fprintf(unescaped(l.out), "\r\x1b[K\x1b[?7l%s\x1b[?7h", appendEscaped(nil, []byte(text)))
+	}
+	l.shown = text != ""
 }
