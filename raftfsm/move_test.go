@@ -355,7 +355,7 @@ func TestStepsOfEarlierMovesAreRefused(t *testing.T) {
 		// Ready does not get through, so the source aborts.
 		var late []*shardstate.Step
 		c.setHook(func(_ context.Context, call moveCall) error {
-			if call.step != nil && !call.after {
+			if call.is(shardstate.StepChunk) && call.after || call.is(shardstate.StepReady) && len(late) == 1 {
 				late = append(late, call.step)
 			}
 			if call.is(shardstate.StepReady) {
@@ -367,7 +367,7 @@ func TestStepsOfEarlierMovesAreRefused(t *testing.T) {
 		if !strings.Contains(aborted.Aborted, "did not answer in time") {
 			t.Fatalf("the move ended with %+v", aborted)
 		}
-		late = append(late[1:3:3], &shardstate.Step{Kind: shardstate.StepActivate, Move: aborted.ID})
+		late = append(late, &shardstate.Step{Kind: shardstate.StepActivate, Move: aborted.ID})
 		replay := func() {
 			for _, step := range late {
 				ctx, cancel := background()
