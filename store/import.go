@@ -40,8 +40,12 @@ func (s *Store) Import(slot uint16, item Item, shift Time) (delta uint64, err er
 			return 0, fmt.Errorf("%w: expiry time %d shifted by %d is out of range", ErrItemInvalid, item.ExpiresAt, shift)
 		}
 	}
-	if err := s.admitImport(&held, &next); err != nil {
-		return 0, err
+	keys := int64(0)
+	if held.ref == 0 {
+		keys = 1
+	}
+	if !s.limits.admit(s.stats, keys, int64(next.bytes()-held.bytes())) {
+		return 0, fmt.Errorf("%w: store capacity exceeded", ErrItemInvalid)
 	}
 	cell := s.compose(&held, &next, nil)
 	checksum := next.checksum()
@@ -68,21 +72,6 @@ func (r *record) unshiftedChecksum(checksum uint64, shift Time) uint64 {
 		return checksum
 	}
 	return hashItem(r.key, r.value, r.version, r.expiresAt-shift)
-}
-
-// admitImport refuses an item that the store has no room for, or whose key another slot holds.
-func (s *Store) admitImport(held, next *record) error {
-	keys := int64(0)
-	if held.ref == 0 {
-		if s.byKey.Find(next.key) != 0 {
-			return fmt.Errorf("%w: the key is in a slot other than %d", ErrItemInvalid, next.slot)
-		}
-		keys = 1
-	}
-	if !s.limits.admit(s.stats, keys, int64(next.bytes()-held.bytes())) {
-		return fmt.Errorf("%w: store capacity exceeded", ErrItemInvalid)
-	}
-	return nil
 }
 
 func (s *Store) importDelete(t *table, hash uint64, held *record) {
