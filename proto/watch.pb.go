@@ -211,7 +211,9 @@ type PositionResponse struct {
 	// After every write acknowledged before the call, and before every write that starts after it.
 	Position *Position `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
 	// The cluster uses LRU eviction, so used_keys are worth sending.
-	CountsUse     bool `protobuf:"varint,110,opt,name=counts_use,json=countsUse,proto3" json:"counts_use,omitempty"`
+	CountsUse bool `protobuf:"varint,110,opt,name=counts_use,json=countsUse,proto3" json:"counts_use,omitempty"`
+	// For the whole cluster, in place of position: a resume_token for Watch.
+	Token         string `protobuf:"bytes,100,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -258,6 +260,13 @@ func (x *PositionResponse) GetCountsUse() bool {
 		return x.CountsUse
 	}
 	return false
+}
+
+func (x *PositionResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
 }
 
 type WatchRequest struct {
@@ -835,9 +844,7 @@ type WatchEnd struct {
 	Watch uint64                 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
 	Error *ErrorDetail           `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// With REASON_COMPACTED: the position up to which this replica has applied changes. A new watch can start there.
-	Restart *Position `protobuf:"bytes,3,opt,name=restart,proto3" json:"restart,omitempty"`
-	// For a watch of the whole cluster, with REASON_COMPACTED: a new watch can start here.
-	RestartToken  string `protobuf:"bytes,100,opt,name=restart_token,json=restartToken,proto3" json:"restart_token,omitempty"`
+	Restart       *Position `protobuf:"bytes,3,opt,name=restart,proto3" json:"restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -891,13 +898,6 @@ func (x *WatchEnd) GetRestart() *Position {
 		return x.Restart
 	}
 	return nil
-}
-
-func (x *WatchEnd) GetRestartToken() string {
-	if x != nil {
-		return x.RestartToken
-	}
-	return ""
 }
 
 // WatchProgress promises that every change up to position was sent to the watches that the first `creates`
@@ -995,11 +995,12 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1b\n" +
 	"\tused_keys\x18n \x03(\fR\busedKeys\x12\x18\n" +
-	"\amarkers\x18x \x01(\bR\amarkers\"c\n" +
+	"\amarkers\x18x \x01(\bR\amarkers\"y\n" +
 	"\x10PositionResponse\x120\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.ostraka.v1.PositionR\bposition\x12\x1d\n" +
 	"\n" +
-	"counts_use\x18n \x01(\bR\tcountsUse\"\xca\x01\n" +
+	"counts_use\x18n \x01(\bR\tcountsUse\x12\x14\n" +
+	"\x05token\x18d \x01(\tR\x05token\"\xca\x01\n" +
 	"\fWatchRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12/\n" +
 	"\x06create\x18\x02 \x03(\v2\x17.ostraka.v1.WatchCreateR\x06create\x12\x16\n" +
@@ -1044,12 +1045,11 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\aarrived\x18\x01 \x01(\bR\aarrived\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\rR\x04peer\x12!\n" +
 	"\fpeer_version\x18\x03 \x01(\x04R\vpeerVersion\x12-\n" +
-	"\x06ranges\x18\x04 \x03(\v2\x15.ostraka.v1.SlotRangeR\x06ranges\"\xa4\x01\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x15.ostraka.v1.SlotRangeR\x06ranges\"\x7f\n" +
 	"\bWatchEnd\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12-\n" +
 	"\x05error\x18\x02 \x01(\v2\x17.ostraka.v1.ErrorDetailR\x05error\x12.\n" +
-	"\arestart\x18\x03 \x01(\v2\x14.ostraka.v1.PositionR\arestart\x12#\n" +
-	"\rrestart_token\x18d \x01(\tR\frestartToken\"\xaa\x01\n" +
+	"\arestart\x18\x03 \x01(\v2\x14.ostraka.v1.PositionR\arestart\"\xaa\x01\n" +
 	"\rWatchProgress\x120\n" +
 	"\bposition\x18\x01 \x01(\v2\x14.ostraka.v1.PositionR\bposition\x12\x16\n" +
 	"\x06except\x18\x02 \x03(\x04R\x06except\x12\x18\n" +
