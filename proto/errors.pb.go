@@ -30,7 +30,8 @@ const (
 	Reason_REASON_NOT_BOOTSTRAPPED Reason = 1
 	// This replica is not its shard's leader. leader_node and leader_address name the leader if it is known.
 	Reason_REASON_NOT_LEADER Reason = 2
-	// This node holds no replica of the key's shard, or the shard no longer owns the slot: fetch the map.
+	// This node holds no replica of the key's shard, or the slot is moving or has moved. If epoch is higher than the
+	// caller's, fetch the map. Otherwise retry in a few milliseconds.
 	Reason_REASON_STALE_EPOCH Reason = 3
 	// The shard cannot serve right now, for example during an election or without a quorum. Retry.
 	Reason_REASON_NO_LEADER Reason = 4
@@ -232,6 +233,9 @@ type ErrorDetail struct {
 	Message string `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
 	// With REASON_SESSION_UNKNOWN: the shard's time in milliseconds.
 	ShardTimeMs int64 `protobuf:"varint,13,opt,name=shard_time_ms,json=shardTimeMs,proto3" json:"shard_time_ms,omitempty"`
+	// With REASON_STALE_EPOCH, for a retry in a session: the slot has left the shard, and no attempt with this request
+	// ID was or will be applied there. Send the write to the slot's new owner, in a session with that shard.
+	NeverApplied bool `protobuf:"varint,14,opt,name=never_applied,json=neverApplied,proto3" json:"never_applied,omitempty"`
 	// The node that the error is about, if that is not the answering node.
 	Node string `protobuf:"bytes,20,opt,name=node,proto3" json:"node,omitempty"`
 	// With REASON_CROSS_SLOT: two keys of different slots.
@@ -361,6 +365,13 @@ func (x *ErrorDetail) GetShardTimeMs() int64 {
 	return 0
 }
 
+func (x *ErrorDetail) GetNeverApplied() bool {
+	if x != nil {
+		return x.NeverApplied
+	}
+	return false
+}
+
 func (x *ErrorDetail) GetNode() string {
 	if x != nil {
 		return x.Node
@@ -380,7 +391,7 @@ var File_ostraka_v1_errors_proto protoreflect.FileDescriptor
 const file_ostraka_v1_errors_proto_rawDesc = "" +
 	"\n" +
 	"\x17ostraka/v1/errors.proto\x12\n" +
-	"ostraka.v1\"\xce\x03\n" +
+	"ostraka.v1\"\xf3\x03\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ostraka.v1.ReasonR\x06reason\x12-\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x13.ostraka.v1.OutcomeR\aoutcome\x12\x14\n" +
@@ -396,7 +407,8 @@ const file_ostraka_v1_errors_proto_rawDesc = "" +
 	" \x01(\x03R\blimitGot\x12$\n" +
 	"\x0eretry_after_ms\x18\v \x01(\x03R\fretryAfterMs\x12\x18\n" +
 	"\amessage\x18\f \x01(\tR\amessage\x12\"\n" +
-	"\rshard_time_ms\x18\r \x01(\x03R\vshardTimeMs\x12\x12\n" +
+	"\rshard_time_ms\x18\r \x01(\x03R\vshardTimeMs\x12#\n" +
+	"\rnever_applied\x18\x0e \x01(\bR\fneverApplied\x12\x12\n" +
 	"\x04node\x18\x14 \x01(\tR\x04node\x12\x12\n" +
 	"\x04keys\x18  \x03(\fR\x04keys*\xb7\x04\n" +
 	"\x06Reason\x12\x16\n" +

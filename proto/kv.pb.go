@@ -82,7 +82,8 @@ func (ReadLevel) EnumDescriptor() ([]byte, []int) {
 // the shard's time (see open_session). A write without a session is applied each time that it arrives.
 type Header struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Epoch of the shard map that the caller routed by; 0 if it has none.
+	// Epoch of the shard map that the caller routed by; 0 if it has none. The request is refused with
+	// REASON_STALE_EPOCH if slots have moved into or out of its shard since.
 	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Client ID: 16 random bytes, chosen once per client. Empty means no session.
 	ClientId []byte `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
@@ -101,7 +102,11 @@ type Header struct {
 	OpenSession bool `protobuf:"varint,7,opt,name=open_session,json=openSession,proto3" json:"open_session,omitempty"`
 	// Set on a retry if every earlier attempt is known not to have been applied. The retry is then treated as a first
 	// attempt. Older builds ignore it.
-	Undone        bool `protobuf:"varint,8,opt,name=undone,proto3" json:"undone,omitempty"`
+	Undone bool `protobuf:"varint,8,opt,name=undone,proto3" json:"undone,omitempty"`
+	// The shard that the caller routed to; 0 leaves it to the node's map. Send the retry of a write of unknown outcome to
+	// the shard of its session even if the slot has moved: it returns the result, or ErrorDetail.never_applied. Without
+	// shard and epoch, a session ends (REASON_SESSION_UNKNOWN) when slots move into its shard. Older builds ignore it.
+	Shard         uint32 `protobuf:"varint,9,opt,name=shard,proto3" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +195,13 @@ func (x *Header) GetUndone() bool {
 		return x.Undone
 	}
 	return false
+}
+
+func (x *Header) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
 }
 
 type GetRequest struct {
@@ -2780,7 +2792,9 @@ func (x *PipelineAnswer) GetResult() *OpResult {
 type ScanRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	// 0, without an epoch: the whole cluster. With an epoch, a page covers exactly the slots that the shard has in that
+	// map, or is refused with REASON_STALE_EPOCH.
+	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Keys in [start, end); an empty end has no bound.
 	Start []byte `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
@@ -2791,6 +2805,8 @@ type ScanRequest struct {
 	// The cursor of the previous page. If set, start is ignored.
 	Cursor   []byte `protobuf:"bytes,7,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	KeysOnly bool   `protobuf:"varint,8,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
+	// The shard's slots_version in the caller's map. With it, a node whose own map is older can serve the page.
+	SlotsVersion *uint64 `protobuf:"varint,9,opt,name=slots_version,json=slotsVersion,proto3,oneof" json:"slots_version,omitempty"`
 	// As in GetRequest.
 	AtLeastVersion uint64 `protobuf:"varint,10,opt,name=at_least_version,json=atLeastVersion,proto3" json:"at_least_version,omitempty"`
 	AtLeastIndex   uint64 `protobuf:"varint,11,opt,name=at_least_index,json=atLeastIndex,proto3" json:"at_least_index,omitempty"`
@@ -2883,6 +2899,13 @@ func (x *ScanRequest) GetKeysOnly() bool {
 		return x.KeysOnly
 	}
 	return false
+}
+
+func (x *ScanRequest) GetSlotsVersion() uint64 {
+	if x != nil && x.SlotsVersion != nil {
+		return *x.SlotsVersion
+	}
+	return 0
 }
 
 func (x *ScanRequest) GetAtLeastVersion() uint64 {
@@ -3075,7 +3098,7 @@ var File_ostraka_v1_kv_proto protoreflect.FileDescriptor
 const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"\x13ostraka/v1/kv.proto\x12\n" +
-	"ostraka.v1\x1a\x17ostraka/v1/errors.proto\x1a\x16ostraka/v1/watch.proto\"\xfa\x01\n" +
+	"ostraka.v1\x1a\x17ostraka/v1/errors.proto\x1a\x16ostraka/v1/watch.proto\"\x90\x02\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\fR\bclientId\x12\x18\n" +
@@ -3084,7 +3107,8 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\aattempt\x18\x05 \x01(\rR\aattempt\x12!\n" +
 	"\fsession_born\x18\x06 \x01(\x03R\vsessionBorn\x12!\n" +
 	"\fopen_session\x18\a \x01(\bR\vopenSession\x12\x16\n" +
-	"\x06undone\x18\b \x01(\bR\x06undone\"\xe5\x01\n" +
+	"\x06undone\x18\b \x01(\bR\x06undone\x12\x14\n" +
+	"\x05shard\x18\t \x01(\rR\x05shard\"\xe5\x01\n" +
 	"\n" +
 	"GetRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
@@ -3270,7 +3294,7 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\bdraining\x18\x02 \x01(\bR\bdraining\"V\n" +
 	"\x0ePipelineAnswer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
-	"\x06result\x18\x02 \x01(\v2\x14.ostraka.v1.OpResultR\x06result\"\xdd\x02\n" +
+	"\x06result\x18\x02 \x01(\v2\x14.ostraka.v1.OpResultR\x06result\"\x99\x03\n" +
 	"\vScanRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x14\n" +
@@ -3280,11 +3304,13 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x05level\x18\x06 \x01(\x0e2\x15.ostraka.v1.ReadLevelR\x05level\x12\x16\n" +
 	"\x06cursor\x18\a \x01(\fR\x06cursor\x12\x1b\n" +
 	"\tkeys_only\x18\b \x01(\bR\bkeysOnly\x12(\n" +
+	"\rslots_version\x18\t \x01(\x04H\x00R\fslotsVersion\x88\x01\x01\x12(\n" +
 	"\x10at_least_version\x18\n" +
 	" \x01(\x04R\x0eatLeastVersion\x12$\n" +
 	"\x0eat_least_index\x18\v \x01(\x04R\fatLeastIndex\x12\x1c\n" +
 	"\n" +
-	"max_age_us\x18\f \x01(\x03R\bmaxAgeUs\"u\n" +
+	"max_age_us\x18\f \x01(\x03R\bmaxAgeUsB\x10\n" +
+	"\x0e_slots_version\"u\n" +
 	"\x04Item\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
@@ -3523,6 +3549,7 @@ func file_ostraka_v1_kv_proto_init() {
 		(*OpResult_Atomic)(nil),
 		(*OpResult_Error)(nil),
 	}
+	file_ostraka_v1_kv_proto_msgTypes[34].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

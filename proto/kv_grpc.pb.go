@@ -42,9 +42,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// KV reads and writes keys. A node serves the shards that it leads. For other shards it fails at once, with an
-// ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured limit. A number
-// that is out of range is refused with REASON_INVALID.
+// KV reads and writes keys. Any node serves a caller that sends no epoch, by forwarding. A caller that sends one is
+// redirected with an ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured
+// limit. A number that is out of range is refused with REASON_INVALID.
 //
 // A caller may send the ID of the cluster that it expects as the metadata "ostraka-cluster-id". A node of another
 // cluster then refuses the request with REASON_WRONG_CLUSTER. Send it whenever you keep versions or positions: they
@@ -276,9 +276,9 @@ type KV_WatchClient = grpc.BidiStreamingClient[WatchRequest, WatchResponse]
 // All implementations must embed UnimplementedKVServer
 // for forward compatibility.
 //
-// KV reads and writes keys. A node serves the shards that it leads. For other shards it fails at once, with an
-// ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured limit. A number
-// that is out of range is refused with REASON_INVALID.
+// KV reads and writes keys. Any node serves a caller that sends no epoch, by forwarding. A caller that sends one is
+// redirected with an ErrorDetail that names the leader. Keys are 1 to 32768 bytes; values are up to the configured
+// limit. A number that is out of range is refused with REASON_INVALID.
 //
 // A caller may send the ID of the cluster that it expects as the metadata "ostraka-cluster-id". A node of another
 // cluster then refuses the request with REASON_WRONG_CLUSTER. Send it whenever you keep versions or positions: they

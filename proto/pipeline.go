@@ -151,14 +151,15 @@ func appendHeader(b []byte, field protowire.Number, h *Header) []byte {
 	b = appendVarintField(b, 5, uint64(h.Attempt))
 	b = appendVarintField(b, 6, uint64(h.SessionBorn))
 	b = appendBoolField(b, 7, h.OpenSession)
-	return appendBoolField(b, 8, h.Undone)
+	b = appendBoolField(b, 8, h.Undone)
+	return appendVarintField(b, 9, uint64(h.Shard))
 }
 
 func sizeHeader(h *Header) int {
 	return sizeVarintField(h.Epoch) + sizeBytesField(h.ClientId) + sizeVarintField(h.Request) +
 		sizeVarintField(h.LowestUnanswered) + sizeVarintField(uint64(h.Attempt)) +
 		sizeVarintField(uint64(h.SessionBorn)) + sizeVarintField(protowire.EncodeBool(h.OpenSession)) +
-		sizeVarintField(protowire.EncodeBool(h.Undone))
+		sizeVarintField(protowire.EncodeBool(h.Undone)) + sizeVarintField(uint64(h.Shard))
 }
 
 func sizeHeaderField(h *Header) int {
@@ -387,7 +388,8 @@ func (r *OpReader) readHeader(b []byte, into **Header) error {
 		return errUnusual // twice: they would have to be merged
 	}
 	h := &r.header
-	h.Epoch, h.ClientId, h.Request, h.LowestUnanswered, h.Attempt, h.SessionBorn, h.OpenSession, h.Undone = 0, nil, 0, 0, 0, 0, false, false
+	h.Epoch, h.ClientId, h.Request, h.LowestUnanswered, h.Attempt = 0, nil, 0, 0, 0
+	h.SessionBorn, h.OpenSession, h.Undone, h.Shard = 0, false, false, 0
 	*into = h
 	f := fields{b}
 	for len(f.rest) > 0 {
@@ -411,6 +413,8 @@ func (r *OpReader) readHeader(b []byte, into **Header) error {
 			h.OpenSession = number != 0
 		case field == 8 && kind == protowire.VarintType:
 			h.Undone = number != 0
+		case field == 9 && kind == protowire.VarintType:
+			h.Shard = uint32(number)
 		}
 	}
 	return nil

@@ -195,6 +195,7 @@ func describeRow(row statusRow, err error) *ostrakapb.ErrorDetail {
 		Message:      err.Error(),
 	}
 	addLimit(d, err)
+	d.NeverApplied = errors.Is(err, exec.ErrNeverApplied)
 	if busy, ok := errors.AsType[*raftfsm.OverloadedError](err); ok {
 		d.RetryAfterMs = min(max(d.RetryAfterMs, busy.After.Milliseconds()), overloadedPauseMax.Milliseconds())
 	}

@@ -20,7 +20,7 @@ type Dispatcher struct {
 
 	call     Call
 	received time.Time
-	replicas map[shard.ID]Replica
+	targets  map[shard.ID]target
 	lanes    map[shard.ID]*Lane
 	// pending are the lanes with queued writes, and groups the queued reads.
 	pending []*Lane
@@ -39,21 +39,25 @@ type Receiver interface {
 // NewDispatcher returns a Dispatcher for the messages of one caller.
 func (e *Executor) NewDispatcher(caller Caller, receiver Receiver) *Dispatcher {
 	return &Dispatcher{executor: e, caller: caller, receiver: receiver,
-		replicas: make(map[shard.ID]Replica), lanes: make(map[shard.ID]*Lane)}
+		targets: make(map[shard.ID]target), lanes: make(map[shard.ID]*Lane)}
 }
 
 // Begin starts a message that arrived at the given time. After an error, which is that of Executor.Begin, no request of
 // the message may be added.
 func (d *Dispatcher) Begin(ctx context.Context, received time.Time) (err error) {
-	clear(d.replicas)
+	before := d.call.routes
 	d.call, err = d.executor.Begin(ctx, d.caller)
-	d.call.replicas, d.received = d.replicas, received
+	d.call.targets, d.received = d.targets, received
+	clear(d.targets)
+	if d.call.routes != before {
+		clear(d.lanes) // some shards may be gone
+	}
 	return err
 }
 
 // AddWrite queues a write, as Call.Write would carry it out. After an error nothing was done, and w is the caller's.
-func (d *Dispatcher) AddWrite(w *raftfsm.Write, openSession bool) error {
-	to, err := d.call.prepare(&request{write: w, openSession: openSession})
+func (d *Dispatcher) AddWrite(route Route, w *raftfsm.Write, openSession bool) error {
+	to, err := d.call.prepare(&request{route: route, write: w, openSession: openSession})
 	if err != nil {
 		return err
 	}
@@ -75,8 +79,8 @@ func (d *Dispatcher) AddWrite(w *raftfsm.Write, openSession bool) error {
 const groupCapacityMax = 32
 
 // AddRead queues a read. remaining is how many requests the message still has, including this one.
-func (d *Dispatcher) AddRead(r Read, demand raftfsm.Demand, remaining int) error {
-	to, err := d.call.prepareRead(&r, demand)
+func (d *Dispatcher) AddRead(route Route, r Read, demand raftfsm.Demand, remaining int) error {
+	to, err := d.call.prepareRead(route, &r, demand)
 	if err != nil {
 		return err
 	}
@@ -107,6 +111,7 @@ func (d *Dispatcher) Flush() {
 		d.receiver.ServeReads(g)
 	}
 	d.groups = d.groups[:0]
+	clear(d.targets) // an idle connection must not keep a removed replica in memory
 }
 
 // Lane holds the queued writes of one shard.
@@ -134,7 +139,7 @@ func (l *Lane) submit() {
 		l.done(refused, false)
 	}
 	clear(l.Writes)
-	l.Writes, l.shed = l.Writes[:0], nil
+	l.Writes, l.shed, l.replica = l.Writes[:0], nil, nil
 }
 
 // Written implements raftfsm.Receiver.

@@ -81,8 +81,8 @@ type Call struct {
 	*Executor
 	caller Caller
 	routes *shard.Map
-	// replicas caches lookups for a message of many requests; nil otherwise.
-	replicas map[shard.ID]Replica
+	// targets caches lookups for a message of many requests; nil otherwise.
+	targets map[shard.ID]target
 }
 
 // Begin accepts a message, unless its deadline has passed or the node does not serve the caller's cluster. A node that
@@ -109,16 +109,13 @@ type request struct {
 	access Access
 	// shard is named by a request whose scope is not a key.
 	shard shard.ID
+	route Route
+	// stale is set for a read that any replica may serve.
+	stale bool
 
 	write       *raftfsm.Write
 	openSession bool
 	watch       *watch.Spec
-}
-
-// target is where a request is carried out.
-type target struct {
-	shard   shard.ID
-	replica Replica
 }
 
 // prepare runs every step that comes before a request is submitted or read.
@@ -137,45 +134,6 @@ func (c *Call) prepare(r *request) (target, error) {
 		return target{}, reqerr.AtShard(to.shard, err)
 	}
 	return to, nil
-}
-
-// route finds the replica on this node that serves a request.
-func (c *Call) route(r *request) (target, error) {
-	id := r.shard
-	if r.write != nil {
-		id = c.routes.ShardOf(shard.SlotOf(r.write.Op.Key))
-	} else if r.access.Scope == ScopeKey {
-		id = c.routes.ShardOf(shard.SlotOf(r.access.Key))
-	}
-	if replica, ok := c.replicas[id]; ok {
-		return target{id, replica}, nil
-	}
-	replica, ok := c.cfg.Replica(id)
-	if !ok {
-		return target{}, c.noReplica(id)
-	}
-	if c.replicas != nil {
-		c.replicas[id] = replica
-	}
-	return target{id, replica}, nil
-}
-
-// noReplica explains why no replica of a shard runs here. If none should, the caller's map is out of date or it asked
-// the wrong node, and the error names the shard's preferred leader.
-func (c *Call) noReplica(id shard.ID) error {
-	node := c.cfg.Node
-	if _, planned := c.routes.ReplicaOn(id, node.NodeID()); planned {
-		if _, lost := node.LostReplicas()[id]; lost {
-			return reqerr.AtShard(id, ErrDamaged)
-		}
-		return reqerr.AtShard(id, reqerr.ErrStarting)
-	}
-	described, known := c.routes.Shard(id)
-	if !known {
-		return reqerr.AtShard(id, fmt.Errorf("%w: no such shard at epoch %d", shard.ErrStaleEpoch, c.routes.Epoch()))
-	}
-	return &reqerr.ShardError{Shard: id, Hint: described.Preferred,
-		Err: fmt.Errorf("%w: node %s has no replica at epoch %d", shard.ErrStaleEpoch, node.NodeID(), c.routes.Epoch())}
 }
 
 // admit decides whether a valid write may enter the log now. Reads are always admitted.

@@ -61,14 +61,14 @@ func TestDispatcherBatchesByShard(t *testing.T) {
 	node := exectest.NewNode(t)
 	call, d, answers := begin(t, node.Config())
 	text := []byte("{t}text")
-	if _, err := call.Write(t.Context(), write(0, store.Op{Kind: store.OpSet, Key: text, Value: []byte("v")}), false); err != nil {
+	if _, err := call.Write(t.Context(), exec.Route{}, write(0, store.Op{Kind: store.OpSet, Key: text, Value: []byte("v")}), false); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(
-		d.AddWrite(write(1, store.Op{Kind: store.OpIncrement, Key: []byte("{t}n"), Delta: 7}), false),
-		d.AddRead(exec.Read{Number: 2, Key: text}, raftfsm.Demand{}, 3),
-		d.AddWrite(write(3, store.Op{Kind: store.OpIncrement, Key: text}), false),
-		d.AddRead(exec.Read{Number: 4, Key: []byte("{t}none")}, raftfsm.Demand{}, 1),
+		d.AddWrite(exec.Route{}, write(1, store.Op{Kind: store.OpIncrement, Key: []byte("{t}n"), Delta: 7}), false),
+		d.AddRead(exec.Route{}, exec.Read{Number: 2, Key: text}, raftfsm.Demand{}, 3),
+		d.AddWrite(exec.Route{}, write(3, store.Op{Kind: store.OpIncrement, Key: text}), false),
+		d.AddRead(exec.Route{}, exec.Read{Number: 4, Key: []byte("{t}none")}, raftfsm.Demand{}, 1),
 	); err != nil {
 		t.Fatal(err)
 	}
@@ -89,12 +89,12 @@ func TestUnknownKindsAreRefused(t *testing.T) {
 	k := []byte("k")
 	for _, op := range []store.Op{{Key: k}, {Kind: 200, Key: k}, {Kind: store.OpGet, Key: k}, {Kind: store.OpBatch, Key: k},
 		{Kind: store.OpBatch, Batch: &store.Batch{Then: []store.Op{{Kind: 200, Key: k}}}}} {
-		_, err := call.Write(t.Context(), write(0, op), false)
-		if !errors.Is(err, store.ErrOpUnknown) || !errors.Is(d.AddWrite(write(0, op), false), store.ErrOpUnknown) {
+		_, err := call.Write(t.Context(), exec.Route{}, write(0, op), false)
+		if !errors.Is(err, store.ErrOpUnknown) || !errors.Is(d.AddWrite(exec.Route{}, write(0, op), false), store.ErrOpUnknown) {
 			t.Errorf("%v: %v", op.Kind, err)
 		}
 	}
-	if _, err := call.Read(t.Context(), exec.Read{Kind: exec.ReadKinds, Key: k}, raftfsm.Demand{}); !errors.Is(err, reqerr.ErrUnsupported) {
+	if _, err := call.Read(t.Context(), exec.Route{}, exec.Read{Kind: exec.ReadKinds, Key: k}, raftfsm.Demand{}); !errors.Is(err, reqerr.ErrUnsupported) {
 		t.Errorf("read: %v", err)
 	}
 }
@@ -104,7 +104,7 @@ func TestCompareAndSetMustFitALogEntry(t *testing.T) {
 	cfg.Limits.Sizes = store.MaxLimits()
 	call, _, _ := begin(t, cfg)
 	op := store.Op{Kind: store.OpCompareAndSet, Key: []byte("k"), Old: make([]byte, exec.EntryValuesMax), Value: []byte("v")}
-	if _, err := call.Write(t.Context(), write(0, op), false); !errors.Is(err, reqerr.ErrLimit) {
+	if _, err := call.Write(t.Context(), exec.Route{}, write(0, op), false); !errors.Is(err, reqerr.ErrLimit) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -134,19 +134,19 @@ func TestAuthorizerSeesEveryKeyOfARequest(t *testing.T) {
 		}
 		asked = nil
 	}
-	call.Write(ctx, write(0, store.Op{Kind: store.OpDelete, Key: a, ReturnPrevious: true}), false)
+	call.Write(ctx, exec.Route{}, write(0, store.Op{Kind: store.OpDelete, Key: a, ReturnPrevious: true}), false)
 	want("read {t}a", "write {t}a")
-	d.AddWrite(write(0, store.Op{Kind: store.OpAttach, Key: a, Lease: b}), false)
+	d.AddWrite(exec.Route{}, write(0, store.Op{Kind: store.OpAttach, Key: a, Lease: b}), false)
 	want("write {t}a", "write {t}b")
-	d.AddWrite(write(0, store.Op{Kind: store.OpBatch, Batch: &store.Batch{If: []store.Comparison{{Key: a}},
+	d.AddWrite(exec.Route{}, write(0, store.Op{Kind: store.OpBatch, Batch: &store.Batch{If: []store.Comparison{{Key: a}},
 		Then: []store.Op{{Kind: store.OpGet, Key: b}}, Else: []store.Op{{Kind: store.OpTouch, Key: c}}}}), false)
 	want("read {t}a", "read {t}b", "write {t}c")
-	call.Read(ctx, exec.Read{Key: a}, raftfsm.Demand{})
-	d.AddRead(exec.Read{Key: b}, raftfsm.Demand{}, 1)
+	call.Read(ctx, exec.Route{}, exec.Read{Key: a}, raftfsm.Demand{})
+	d.AddRead(exec.Route{}, exec.Read{Key: b}, raftfsm.Demand{}, 1)
 	want("read {t}a", "read {t}b")
 	call.Scan(ctx, exec.Scan{Shard: 1, Start: a, End: b}, 0, func(exec.Item) {})
 	want("range {t}a{t}b")
-	call.Position(ctx, 1, [][]byte{a})
+	call.Position(ctx, exec.Route{Shard: 1}, [][]byte{a})
 	want("read {t}a", "shard")
 	stream, err := call.OpenWatch(1)
 	if err != nil {

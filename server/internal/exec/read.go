@@ -53,8 +53,8 @@ type State struct {
 }
 
 // Read carries out one read, and waits for other nodes if its demand requires that.
-func (c *Call) Read(ctx context.Context, r Read, d raftfsm.Demand) (result ReadResult, err error) {
-	to, err := c.prepareRead(&r, d)
+func (c *Call) Read(ctx context.Context, route Route, r Read, d raftfsm.Demand) (result ReadResult, err error) {
+	to, err := c.prepareRead(route, &r, d)
 	if err != nil {
 		return result, err
 	}
@@ -66,14 +66,14 @@ func (c *Call) Read(ctx context.Context, r Read, d raftfsm.Demand) (result ReadR
 	return result, err
 }
 
-func (c *Call) prepareRead(r *Read, d raftfsm.Demand) (target, error) {
+func (c *Call) prepareRead(route Route, r *Read, d raftfsm.Demand) (target, error) {
 	if r.Kind >= ReadKinds {
 		return target{}, fmt.Errorf("%w: read kind %d", reqerr.ErrUnsupported, r.Kind)
 	}
 	if d != (raftfsm.Demand{Level: d.Level}) {
 		r.demand = new(d)
 	}
-	return c.prepare(&request{access: Access{Key: r.Key}})
+	return c.prepare(&request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key}})
 }
 
 // View is a shard's store, opened for reads at one level. It is for one goroutine at a time.
@@ -113,7 +113,7 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 	var err error
 	*result = ReadResult{Value: dst}
 	if r.demand != nil {
-		err = v.reader.Meets(r.demand)
+		err = v.meets(r)
 	}
 	switch {
 	case err != nil:
@@ -133,6 +133,18 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 		result.State = v.state(meta.Version)
 	}
 	return nil
+}
+
+// meets checks a read's demand. If the slot is not served here, that is the better answer: the demand may be meant for
+// the slot's new owner.
+func (v *View) meets(r *Read) error {
+	err := v.reader.Meets(r.demand)
+	if err != nil && !v.stale {
+		if _, _, moved := v.reader.Peek(r.Key); errors.Is(moved, shard.ErrStaleEpoch) {
+			return moved
+		}
+	}
+	return err
 }
 
 func (v *View) state(latest store.Version) State {

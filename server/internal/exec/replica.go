@@ -16,6 +16,7 @@ type Replica interface {
 	Write(ctx context.Context, op *store.Op, session raftfsm.Session) (store.Result, error)
 	Submit(writes []*raftfsm.Write) (accepted int, err error)
 	SessionTime() store.Time
+	SlotsState() raftfsm.SlotsState
 	Open(ctx context.Context, d raftfsm.Demand) (Reader, error)
 	Position(ctx context.Context) (store.Position, error)
 	NoteUse(keys [][]byte)
@@ -29,6 +30,7 @@ type Reader interface {
 	OnWait(func())
 	TTL(store.Meta) time.Duration
 	Meets(*raftfsm.Demand) error
+	CheckSlots(slotsVersion uint64) error
 	Seen(latest store.Version) raftfsm.Seen
 	Age() (age time.Duration, known bool)
 	Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) (next []byte, more bool)

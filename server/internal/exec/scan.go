@@ -21,6 +21,10 @@ var ErrSnapshotExpired = fmt.Errorf("the scan's snapshot has expired after %s", 
 // Scan selects keys of one shard.
 type Scan struct {
 	Shard shard.ID
+	// A page covers exactly the slots that the shard has in the caller's map, or fails with shard.ErrStaleEpoch.
+	// SlotsVersion is the shard's in that map. If it is nil, the node's map must agree with Route.Epoch on the slots.
+	Route        Route
+	SlotsVersion *uint64
 	// Start and End select the keys in [Start, End). An empty End has no bound.
 	Start, End []byte
 	KeysOnly   bool
@@ -45,35 +49,42 @@ type Page struct {
 
 // Scan passes one page of keys to yield, in order. The page has at most limit items, and may have fewer even if there
 // are more; 0 leaves it to the node. An expired key is listed until the shard's logged time has passed its expiry.
+// After an error the items must be discarded.
 func (c *Call) Scan(ctx context.Context, q Scan, limit uint32, yield func(Item)) (Page, error) {
-	view, err := c.openScan(ctx, &q)
+	to, view, err := c.openScan(ctx, &q)
 	if err != nil {
 		return Page{}, err
 	}
 	limits := &c.cfg.Limits
 	next, more := view.reader.Scan(q.Start, q.End, limits.pageItems(limit), limits.visitor(&view, q.KeysOnly, yield))
-	return Page{More: more, Next: next, State: view.state(0)}, nil
+	return Page{More: more, Next: next, State: view.state(0)}, to.checkSlots(view.reader)
 }
 
-func (c *Call) openScan(ctx context.Context, q *Scan) (View, error) {
+func (c *Call) openScan(ctx context.Context, q *Scan) (to target, view View, err error) {
 	if len(q.End) == 0 {
 		q.End = nil // the store's form of no bound
 	}
 	if q.Demand.Level == raftfsm.Lease { // a leader lease could run out in the middle of a page
 		q.Demand.Level = raftfsm.Linearizable
 	}
-	to, err := c.prepare(&request{shard: q.Shard, access: Access{Scope: ScopeRange, Key: q.Start, End: q.End}})
-	if err != nil {
-		return View{}, err
+	if q.Demand.Level == raftfsm.Stale && q.SlotsVersion == nil && q.Route.Epoch > c.routes.Epoch() {
+		// The caller may know of a move that neither this node nor its replica has heard of. The leader knows.
+		q.Demand.MaxAge = time.Nanosecond
 	}
-	view, err := to.open(ctx, q.Demand)
-	if err != nil {
-		return View{}, err
+	access := Access{Scope: ScopeRange, Key: q.Start, End: q.End}
+	if to, err = c.prepare(&request{shard: q.Shard, route: q.Route, access: access}); err != nil {
+		return to, view, err
+	}
+	if q.SlotsVersion != nil {
+		to.slotsVersion = *q.SlotsVersion
+	}
+	if view, err = to.open(ctx, q.Demand); err != nil {
+		return to, view, err
 	}
 	if err := view.reader.Meets(&q.Demand); err != nil {
-		return View{}, readError(to.shard, err)
+		return to, view, readError(to.shard, err)
 	}
-	return view, nil
+	return to, view, to.checkSlots(view.reader) // so as not to read a page in vain
 }
 
 func (l *Limits) pageItems(asked uint32) int {
@@ -112,7 +123,7 @@ type Snapshot struct {
 func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Limits.RequestTimeout)
 	defer cancel()
-	view, err := c.openScan(ctx, &q)
+	to, view, err := c.openScan(ctx, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -121,6 +132,10 @@ func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
 		return nil, &reqerr.LimitError{Limit: LimitScanViews, Max: store.RangeViewsMax}
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := to.checkSlots(view.reader); err != nil {
+		frozen.Close()
 		return nil, err
 	}
 	return &Snapshot{limits: &c.cfg.Limits, view: view, frozen: frozen, keysOnly: q.KeysOnly,

@@ -18,7 +18,7 @@ const UsedKeysMax = 4096
 
 // Position returns a position in a shard's changes that is after every write acknowledged before the call. used are
 // keys that the caller has read from its own cache; they count as read for LRU eviction, and lru says if that is on.
-func (c *Call) Position(ctx context.Context, id shard.ID, used [][]byte) (at store.Position, lru bool, err error) {
+func (c *Call) Position(ctx context.Context, route Route, used [][]byte) (at store.Position, lru bool, err error) {
 	if err := reqerr.CheckLimit(LimitUsedKeys, len(used), UsedKeysMax); err != nil {
 		return at, false, err
 	}
@@ -27,12 +27,20 @@ func (c *Call) Position(ctx context.Context, id shard.ID, used [][]byte) (at sto
 			return at, false, err
 		}
 	}
-	to, err := c.prepare(&request{shard: id, access: Access{Scope: ScopeShard}})
+	to, err := c.prepare(&request{shard: route.Shard, route: route, access: Access{Scope: ScopeShard}})
 	if err != nil {
 		return at, false, err
 	}
 	if at, err = to.replica.Position(ctx); err != nil {
-		return at, false, readError(id, err)
+		return at, false, readError(to.shard, err)
+	}
+	// The leader had at least the map's slots before. If it has no later ones now, the position is among those.
+	view, err := to.open(ctx, raftfsm.Demand{Level: raftfsm.Stale}) // never waits
+	if err == nil {
+		err = to.checkSlots(view.reader)
+	}
+	if err != nil {
+		return at, false, err
 	}
 	to.replica.NoteUse(used)
 	return at, c.cfg.Node.Eviction() == raftfsm.EvictLRU, nil

@@ -34,8 +34,8 @@ func ReleaseWrite(w *raftfsm.Write) {
 
 // Write carries out w.Op in w.Session and waits for the result. A condition that is not met is a result, not an error.
 // With openSession it writes nothing, and returns a *raftfsm.SessionUnknownError with the time to start a session at.
-func (c *Call) Write(ctx context.Context, w *raftfsm.Write, openSession bool) (store.Result, error) {
-	to, err := c.prepare(&request{write: w, openSession: openSession})
+func (c *Call) Write(ctx context.Context, route Route, w *raftfsm.Write, openSession bool) (store.Result, error) {
+	to, err := c.prepare(&request{route: route, write: w, openSession: openSession})
 	if err != nil {
 		return store.Result{}, err
 	}
@@ -48,6 +48,9 @@ func (c *Call) Write(ctx context.Context, w *raftfsm.Write, openSession bool) (s
 func complete(id shard.ID, w *raftfsm.Write) {
 	if w.Err == nil && w.Result.Batch == nil { // a batch reports refusals in its own results
 		w.Err = refusal(&w.Op, w.Result.Status)
+		if w.Result.Status == store.StatusNotOwned && w.Session.Born != 0 && w.Session.Attempt > 1 {
+			w.Err = fmt.Errorf("%w; %w", w.Err, ErrNeverApplied)
+		}
 	}
 	if w.Err != nil {
 		w.Err = reqerr.AtShard(id, w.Err)

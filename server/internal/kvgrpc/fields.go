@@ -7,7 +7,9 @@ import (
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
+	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -23,6 +25,12 @@ const (
 func microsUp(d time.Duration) int64 { return int64((d + time.Microsecond - 1) / time.Microsecond) }
 
 type hasHeader interface{ GetHeader() *pb.Header }
+
+// decodeRoute takes the epoch from the header of a message, and the shard from that of an operation in it. A unary call
+// has one header for both.
+func decodeRoute(message, own *pb.Header) exec.Route {
+	return exec.Route{Epoch: shard.Epoch(message.GetEpoch()), Shard: shard.ID(own.GetShard())}
+}
 
 const clientIDBytes = len(raftfsm.Session{}.ClientID)
 

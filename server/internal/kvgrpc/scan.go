@@ -53,6 +53,7 @@ func (s *Service) Scan(ctx context.Context, r *pb.ScanRequest) (*pb.ScanResponse
 
 func (s *Service) beginScan(ctx context.Context, r *pb.ScanRequest) (call exec.Call, scan exec.Scan, err error) {
 	scan = exec.Scan{Shard: shard.ID(r.GetShard()), Start: r.GetStart(), End: r.GetEnd(), KeysOnly: r.GetKeysOnly()}
+	scan.Route, scan.SlotsVersion = decodeRoute(r.GetHeader(), r.GetHeader()), r.SlotsVersion
 	if len(r.GetCursor()) > 0 {
 		if scan.Start, err = decodeCursor(r.GetCursor()); err != nil {
 			return call, scan, err

@@ -88,7 +88,8 @@ func unaryRead[Q keyReadRequest, R any](ctx context.Context, s *Service, request
 	if err != nil {
 		return nil, err
 	}
-	result, err := call.Read(ctx, exec.Read{Kind: kind, Key: request.GetKey()}, demand)
+	route := decodeRoute(request.GetHeader(), request.GetHeader())
+	result, err := call.Read(ctx, route, exec.Read{Kind: kind, Key: request.GetKey()}, demand)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,7 @@ func unaryWrite[Q hasHeader, R any](ctx context.Context, s *Service, request Q, 
 	if err != nil {
 		return nil, err
 	}
-	result, err := call.Write(ctx, w, openSession)
+	result, err := call.Write(ctx, decodeRoute(request.GetHeader(), request.GetHeader()), w, openSession)
 	if err != nil {
 		return nil, err
 	}

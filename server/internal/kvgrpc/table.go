@@ -24,7 +24,7 @@ type operation struct {
 
 type readAdapter struct {
 	kind   exec.ReadKind
-	decode func(*pb.Op) (key []byte, d raftfsm.Demand, err error)
+	decode func(*pb.Op) (header *pb.Header, key []byte, d raftfsm.Demand, err error)
 	encode func(*exec.ReadResult) *pb.OpResult
 }
 
@@ -49,10 +49,10 @@ func readRow[Q interface {
 	keyReadRequest
 }](method string, field func(*pb.Op) Q, kind exec.ReadKind, encode func(*exec.ReadResult) *pb.OpResult) operation {
 	return operation{method: method, matches: isSet(field), read: &readAdapter{kind: kind, encode: encode,
-		decode: func(op *pb.Op) ([]byte, raftfsm.Demand, error) {
+		decode: func(op *pb.Op) (*pb.Header, []byte, raftfsm.Demand, error) {
 			request := field(op)
 			d, err := decodeDemand(request)
-			return request.GetKey(), d, err
+			return request.GetHeader(), request.GetKey(), d, err
 		}}}
 }
 
@@ -144,12 +144,12 @@ func enqueue(d *exec.Dispatcher, op *pb.Op, env *envelope) (cost int, err error)
 		return 0, errUnknownOperation
 	}
 	if row.read != nil {
-		key, demand, err := row.read.decode(op)
+		header, key, demand, err := row.read.decode(op)
 		if err != nil {
 			return 0, err
 		}
 		read := exec.Read{Kind: row.read.kind, Key: key, Number: env.number, Deadline: env.deadline}
-		return readCost(&read), d.AddRead(read, demand, env.remaining)
+		return readCost(&read), d.AddRead(decodeRoute(env.header, header), read, demand, env.remaining)
 	}
 	w := exec.NewWrite()
 	if err := row.store.enqueue(d, w, op, env); err != nil {
@@ -172,7 +172,7 @@ func (a *storeAdapter) enqueue(d *exec.Dispatcher, w *raftfsm.Write, op *pb.Op, 
 		return err
 	}
 	w.Number, w.Deadline = env.number, env.deadline
-	return d.AddWrite(w, openSession)
+	return d.AddWrite(decodeRoute(env.header, header), w, openSession)
 }
 
 // durations finds the latency series of an operation.

@@ -21,7 +21,8 @@ func (s *Service) Position(ctx context.Context, r *pb.PositionRequest) (*pb.Posi
 	if err != nil {
 		return nil, err
 	}
-	at, lru, err := call.Position(ctx, shard.ID(r.GetShard()), r.GetUsedKeys())
+	route := exec.Route{Epoch: shard.Epoch(r.GetEpoch()), Shard: shard.ID(r.GetShard())}
+	at, lru, err := call.Position(ctx, route, r.GetUsedKeys())
 	if err != nil {
 		return nil, err
 	}

@@ -92,6 +92,9 @@ type Replica struct {
 	LeaderID shard.NodeID
 	// Current lets a stale read meet any bound on its age.
 	Current bool
+	// Slots is the last move that the replica has applied. Fenced says that the next one has fenced some slots.
+	Slots  raftfsm.SlotsState
+	Fenced bool
 
 	// Faults. ReadErr fails linearizable reads when they are opened, GetErr every Get and Peek.
 	WriteErr, SubmitErr, ReadErr, GetErr, ChangesErr error
@@ -165,6 +168,12 @@ func (r *Replica) Write(ctx context.Context, op *store.Op, session raftfsm.Sessi
 func (r *Replica) SessionTime() store.Time { return Now }
 func (r *Replica) NoteUse(keys [][]byte)   { r.Store.NoteUse(keys) }
 
+func (r *Replica) SlotsState() raftfsm.SlotsState {
+	r.Lock()
+	defer r.Unlock()
+	return r.Slots
+}
+
 func (r *Replica) Changes() (raftfsm.Changes, error) {
 	r.Lock()
 	defer r.Unlock()
@@ -191,10 +200,11 @@ func (r *Replica) Open(_ context.Context, d raftfsm.Demand) (exec.Reader, error)
 	if r.ReadErr != nil && d.Level == raftfsm.Linearizable {
 		return nil, r.ReadErr
 	}
-	return reader{r.Store, r.GetErr, r.GetPanics, d.Level == raftfsm.Stale, r.Current}, nil
+	return reader{r, r.Store, r.GetErr, r.GetPanics, d.Level == raftfsm.Stale, r.Current}, nil
 }
 
 type reader struct {
+	replica                *Replica
 	store                  *store.Store
 	err                    error
 	panics, stale, current bool
@@ -208,6 +218,15 @@ func (r reader) Seen(store.Version) raftfsm.Seen { return raftfsm.Seen{Version: 
 func (r reader) Meets(d *raftfsm.Demand) error {
 	if r.store.Version() < d.Seen.Version || d.MaxAge > 0 && d.MaxAge < Age && !r.current {
 		return raftfsm.ErrTooOld
+	}
+	return nil
+}
+
+func (r reader) CheckSlots(slotsVersion uint64) error {
+	r.replica.Lock()
+	defer r.replica.Unlock()
+	if r.replica.Fenced || r.replica.Slots.Version != slotsVersion {
+		return shard.ErrStaleEpoch
 	}
 	return nil
 }
