@@ -19,7 +19,6 @@ type Client struct {
 	cfg       config
 	endpoints []string
 	pool      *pool
-	sessions  sessions
 	budget    *budget
 	refresher refresher
 	watching  watching
@@ -81,6 +80,7 @@ func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, erro
 		c.Close()
 		return nil, err
 	}
+	c.refresher.wg.Go(c.pollMap)
 	return c, nil
 }
 

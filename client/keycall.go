@@ -22,8 +22,9 @@ type keyPayload struct {
 	key     []byte
 	slot    shard.Slot
 	message *ostrakapb.Op
-	// header is the one in message; nil for the reads of a multi-key call.
-	header *ostrakapb.Header
+	// header is the request's own, in message. The reads of a multi-key call have none; they borrow one, at headerField.
+	header      *ostrakapb.Header
+	headerField **ostrakapb.Header
 	// bytes of keys and values.
 	bytes int
 	// unanswered counts the attempts of a read over a stream that ended without an answer.
@@ -42,6 +43,11 @@ func (p *keyPayload) large() bool {
 
 // fill updates the message for r's next attempt.
 func (p *keyPayload) fill(k *call, r *request) {
+	if p.header != nil {
+		p.header.Shard = uint32(r.route.id)
+	} else {
+		*p.headerField = &r.route.readHeader
+	}
 	switch {
 	case k.write:
 		p.header.Attempt = r.attempts
@@ -92,7 +98,7 @@ func (p *keyPayload) accept(k *call, r *request, result *ostrakapb.OpResult) *fa
 		return &failure{err: p.op.wrongResult(result), remedy: giveUp}
 	}
 	if r.anyReplica && k.demand != nil {
-		if f := k.demand.check(p.op.shown(result), r.route.id); f != nil {
+		if f := k.demand.check(p.op.shown(result), k.routes, r.route.id); f != nil {
 			return f
 		}
 	}

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -67,7 +69,8 @@ func StaleWithin(maxAge time.Duration) ReadOption {
 
 // AtLeast makes a read see at least the state that a token names, such as one's own writes. With [Stale] or
 // [StaleWithin], a replica that is behind waits briefly, and then the client asks the leader. A token that is ahead of
-// the leader is refused with [ErrTooOld], and one from another cluster with [ErrWrongCluster].
+// the leader is refused with [ErrTooOld], and one from another cluster with [ErrWrongCluster]. A token stays valid when
+// its keys move to other shards.
 func AtLeast(seen ReadToken) ReadOption { return readOption(func(o *readOptions) { o.seen = seen }) }
 
 // OrFail makes a stale read fail with [ErrTooOld] if no replica is fresh enough, instead of falling back to a
@@ -85,6 +88,8 @@ type State struct {
 	cluster *string // nil: the answer does not say how far the shard had come
 	shard   shard.ID
 	version uint64
+	// slotsEpoch is that of the client's map at the time.
+	slotsEpoch shard.Epoch
 }
 
 // Token returns a token with which [AtLeast] makes a later read see this state. It is empty if the node reported no
@@ -93,7 +98,11 @@ func (s State) Token() ReadToken {
 	if s.cluster == nil {
 		return ""
 	}
-	return newReadToken(clusterMark(*s.cluster), map[shard.ID]seen{s.shard: {s.version, s.Index}})
+	all := map[shard.ID]seen{s.shard: {s.version, s.Index}}
+	if s.slotsEpoch != 0 {
+		all[tokenEpoch] = seen{version: uint64(s.slotsEpoch)}
+	}
+	return newReadToken(clusterMark(*s.cluster), all)
 }
 
 func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) State {
@@ -101,7 +110,7 @@ func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) St
 		return State{}
 	}
 	return State{Index: index, Age: time.Duration(ageMicros) * time.Microsecond,
-		cluster: c.cluster.id.Load(), shard: id, version: version}
+		cluster: c.cluster.id.Load(), shard: id, version: version, slotsEpoch: c.routes.Load().slotsEpoch}
 }
 
 // TokenOf returns the token for a write that reports only the key's new version, such as [Client.Increment].
@@ -112,7 +121,9 @@ func (c *Client) TokenOf(key []byte, version uint64) ReadToken {
 // demand is what a read asks of the state that it sees, beyond its level.
 type demand struct {
 	maxAgeMicros int64 // 0: any age
-	seen         map[shard.ID]seen
+	// seen is nil without a token. epoch is the token's: an older map may not know where its keys are.
+	seen  map[shard.ID]seen
+	epoch shard.Epoch
 }
 
 // demandOf reads the options; nil: there is no demand.
@@ -132,19 +143,51 @@ func (c *Client) demandOf(o *readOptions) (*demand, error) {
 		if d.seen, err = o.seen.read(clusterMark(c.ClusterID())); err != nil {
 			return nil, err
 		}
+		d.epoch = shard.Epoch(d.seen[tokenEpoch].version)
 	}
 	return d, nil
 }
 
+// newerThan reports whether the token was made after a move that the routes do not have.
+func (d *demand) newerThan(rt *routes) bool { return d != nil && d.epoch > rt.m.Epoch() }
+
+var errTokenAhead = fmt.Errorf("%w: the token needs a newer shard map than any node has", ErrTooOld)
+
+// fetchMapOfToken tries to get a map that is as new as the call's token. Without one, reads go to the leader.
+func (k *call) fetchMapOfToken(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, k.timeout()/2)
+	defer cancel()
+	// A fetch that is already under way may have asked too early.
+	for tries := 0; tries < 2 && k.demand.newerThan(k.c.routes.Load()); tries++ {
+		k.c.refresh(ctx)
+	}
+}
+
 // of is what is demanded of one shard. stale: the read may go to any replica.
-func (d *demand) of(id shard.ID, stale bool) (s seen, maxAgeMicros int64) {
+//
+// The token may name the shards that had a key earlier. A replica that has reached its shard's SlotsVersion has all that
+// those ever showed of the key, so a stale read demands that too.
+func (d *demand) of(rt *routes, id shard.ID, stale bool) (s seen, maxAgeMicros int64) {
 	if d == nil {
 		return seen{}, 0
 	}
 	if stale {
 		maxAgeMicros = d.maxAgeMicros
 	}
-	return d.seen[id], maxAgeMicros
+	if d.seen == nil {
+		return seen{}, maxAgeMicros
+	}
+	s = d.seen[id]
+	switch sr := rt.shards[id]; {
+	case stale && (sr == nil || d.newerThan(rt)): // no copy is known to be new enough
+		s.version = math.MaxUint64
+	case stale:
+		s.version = max(s.version, sr.slotsVersion)
+	case sr != nil && sr.slotsEpoch > d.epoch:
+		// TokenOf with an old map may have put another shard's version here. The leader has everything anyway.
+		s = seen{}
+	}
+	return s, maxAgeMicros
 }
 
 // readFields point to the fields of a read's request that say how fresh its answer must be.
@@ -159,7 +202,7 @@ func (k *call) fillRead(f readFields, r *request) {
 	if k.stale && !r.anyReplica {
 		*f.level = ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE
 	}
-	s, maxAge := k.demand.of(r.route.id, r.anyReplica)
+	s, maxAge := k.demand.of(k.routes, r.route.id, r.anyReplica)
 	*f.atLeastVersion, *f.atLeastIndex, *f.maxAgeMicros = s.version, s.index, maxAge
 }
 
@@ -171,8 +214,8 @@ type shownState interface {
 }
 
 // check returns nil if a stale answer meets the demand. A node of an older build ignores demands.
-func (d *demand) check(shown shownState, id shard.ID) *failure {
-	s, maxAge := d.of(id, true)
+func (d *demand) check(shown shownState, rt *routes, id shard.ID) *failure {
+	s, maxAge := d.of(rt, id, true)
 	if shown.GetSeenVersion() >= s.version && shown.GetSeenIndex() >= s.index && (maxAge == 0 || shown.GetAgeUs() > 0) {
 		return nil
 	}
@@ -187,7 +230,7 @@ func (k *call) fallBackToLeader(r *request) {
 		r.failure.remedy = giveUp
 	case !k.strict:
 		r.anyReplica = false
-	case r.shard.history.attempts >= len(r.route.replicas):
+	case r.shard.history.tries() >= len(r.route.replicas):
 		r.failure.remedy = giveUp
 	}
 }

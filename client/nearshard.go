@@ -90,7 +90,7 @@ func nearSize(key string, value []byte) int64 { return int64(len(key)+len(value)
 // get answers a stale read that begins now; false: a replica has to.
 func (s *nearShard) get(c *Client, key []byte, d *demand, now time.Time) (Value, bool) {
 	within := NearCacheAge
-	seen, maxAge := d.of(s.part.shard, true)
+	seen, maxAge := d.of(c.routes.Load(), s.part.shard, true)
 	if maxAge > 0 {
 		within = min(within, time.Duration(maxAge)*time.Microsecond)
 	}

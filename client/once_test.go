@@ -243,7 +243,7 @@ func TestManyCallersShareANewSession(t *testing.T) {
 	if f.version != callers*each || len(f.known.results) != callers*each {
 		t.Errorf("%d writes were done, under %d names", f.version, len(f.known.results))
 	}
-	if born := c.sessions.of(1, 0).current.Load().born; born != 1000 {
+	if born := c.routes.Load().shards[1].session.current.Load().born; born != 1000 {
 		t.Errorf("the session is born at %d", born)
 	}
 	for _, set := range f.node("n1").sets() {

@@ -93,7 +93,7 @@ func (op *Op) bytes() int { return len(op.key) + len(op.value) + op.otherBytes }
 func (op *Op) payload(h *ostrakapb.Header) keyPayload {
 	*op.header = h
 	return keyPayload{op: op.operation, key: op.key, slot: shard.SlotOf(op.key), message: op.message, header: h,
-		bytes: op.bytes()}
+		headerField: op.header, bytes: op.bytes()}
 }
 
 // invokeUnary runs an operation by the KV method that takes its request. Large operations go this way, and all to a

@@ -16,11 +16,17 @@ type history struct {
 	redirects int
 	// renewals counts answers that gave a write a new ID.
 	renewals int
+	// moveRetries counts answers that slots are moving, and moveWait adds up the pauses after them.
+	moveRetries int
+	moveWait    time.Duration
 	// turn counts the replicas asked for want of a known leader.
 	turn int
 	// last is the latest error.
 	last error
 }
+
+// tries counts the attempts that were not held up by a move.
+func (h *history) tries() int { return max(h.attempts-h.moveRetries, 1) }
 
 // choose returns the node for the shard's stale or linearizable requests in this round.
 func (s *callShard) choose(sr *shardRoute, stale bool) *node {
@@ -85,7 +91,7 @@ func (c *Client) noteFailure(rt *routes, sr *shardRoute, n *node, f *failure) {
 func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node,
 	f *failure) time.Duration {
 	c.noteFailure(rt, sr, n, f)
-	pause := backOff(h.attempts)
+	pause := backOff(h.tries())
 	switch f.remedy {
 	case followLeader:
 		sr.forget(n)
@@ -107,10 +113,7 @@ func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shard
 	case askLeader:
 		pause = 0
 	case refreshMap:
-		c.refresh(ctx)
-		if c.routes.Load() != rt {
-			pause = 0
-		}
+		pause = c.followMove(ctx, h, rt, sr, n, f.detail)
 	case verifyCluster:
 		doubt(n, sr)
 		c.refresh(ctx)
@@ -120,10 +123,46 @@ func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shard
 		if f.detail == nil && !errors.Is(f.err, ErrOutcomeUnknown) {
 			c.search()
 		}
+		if f.detail != nil && f.detail.GetEpoch() == 0 { // a node without a map may have left the cluster
+			c.refreshIfDue()
+		}
 	}
 	if wish := f.retryAfter(); wish > 0 {
 		pause = max(pause, jitter(wish))
 	}
+	return pause
+}
+
+const (
+	// movePause is the least pause of a request whose slot is moving. Most moves block a slot for a few of them.
+	movePause = time.Millisecond
+	// After moveWaitUsual other nodes are asked for the map, and after moveWaitLong for the shard's leader as well.
+	moveWaitUsual = 20 * time.Millisecond
+	moveWaitLong  = 500 * time.Millisecond
+)
+
+// followMove handles a node's answer that the request does not fit its shard, and returns how long to pause.
+//
+// While a slot is fenced, and until its move is published, there is no newer map to fetch. The answers tell the node's
+// epoch, so the request itself finds out when there is one. Each pause is a quarter of the wait so far, which adds
+// little to a short move and few attempts to a long one.
+func (c *Client) followMove(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node,
+	d *ostrakapb.ErrorDetail) time.Duration {
+	h.moveRetries++
+	switch theirs := shard.Epoch(d.GetEpoch()); {
+	case theirs > c.Map().Epoch() || theirs == 0:
+		c.refresh(ctx)
+	case h.moveWait >= moveWaitUsual:
+		c.refreshIfDue()
+	}
+	if c.routes.Load() != rt {
+		return 0
+	}
+	if d.GetLeaderNode() != "" || h.moveWait >= moveWaitLong { // the node has no replica, or may be cut off
+		sr.forget(n)
+	}
+	pause := jitter(min(max(h.moveWait/4, movePause), pauseMax))
+	h.moveWait += pause
 	return pause
 }
 

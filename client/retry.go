@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ import (
 //
 //	throttle.go, backlog.go   whether an overloaded shard is sent the request
 //	session.go                a write's ID, and whether a write of unknown outcome may be retried
-//	redirect.go               which node to try, and what a failure says about leaders and the map
+//	redirect.go               which node to try, and what a failure says about leaders, moves and the map
 //	level.go                  when a stale read goes to the leader instead
 //	hedge.go                  whether a stale read also goes to a second replica
 //	backoff.go                how long to pause
@@ -190,6 +191,9 @@ func (k *call) retryLoop(ctx context.Context, via sender, pending []*request) {
 	}
 	k.deadline = deadline
 	defer k.leaveBacklogs()
+	if k.stale && k.demand.newerThan(k.c.routes.Load()) {
+		k.fetchMapOfToken(ctx)
+	}
 
 	for k.roundBegan = k.began; !k.stopped(ctx); k.roundBegan = time.Now() {
 		k.round(ctx, via, pending)
@@ -250,6 +254,16 @@ func (k *call) prepare(ctx context.Context, via sender, r *request) {
 		k.fail(r, err)
 		return
 	}
+	if r.id.maybeDone { // only the shard of its session knows what became of it
+		sr = cmp.Or(k.routes.shards[r.route.id], sr)
+	}
+	if r.anyReplica && k.demand.newerThan(k.routes) {
+		if k.strict {
+			k.fail(r, errTokenAhead)
+			return
+		}
+		r.anyReplica = false
+	}
 	s, isNew := k.shards.get(sr.id)
 	if isNew {
 		k.enterBacklog(s, sr)
@@ -305,7 +319,7 @@ func (k *call) settle(ctx context.Context, r *request) {
 // time for another round: a shard that needs more than is left holds no other up.
 func (k *call) backOff(ctx context.Context, pending []*request) []*request {
 	var longest time.Duration
-	anyInTime := false
+	anyInTime, onlyMoves := false, true
 	for s := range k.shards.each {
 		room := retryRoom
 		// A failure caused by the caller's own cancellation says nothing about the nodes.
@@ -318,9 +332,17 @@ func (k *call) backOff(ctx context.Context, pending []*request) []*request {
 	for _, r := range pending {
 		if round := &r.shard.round; !round.expired {
 			longest, anyInTime = max(longest, round.pause), true
+			onlyMoves = onlyMoves && round.failed != nil && round.failed.failure.remedy == refreshMap
 		}
 	}
-	paused := anyInTime && !k.stopped(ctx) && k.c.pause(ctx, longest, retryRoom)
+	var paused bool
+	switch {
+	case !anyInTime || k.stopped(ctx):
+	case onlyMoves: // a move is no fault, and must not use up the retry budget
+		paused = sleep(ctx, longest)
+	default:
+		paused = k.c.pause(ctx, longest, retryRoom)
+	}
 	for _, r := range pending {
 		if !paused || r.shard.round.expired {
 			k.abandon(ctx, r)

@@ -20,6 +20,8 @@ import (
 type routes struct {
 	m      *shard.Map
 	shards map[shard.ID]*shardRoute
+	// slotsEpoch is the epoch at which slots last moved; 0 if none ever did.
+	slotsEpoch shard.Epoch
 	// Limits of keys and values in bytes, told by the node that gave the map; 0: not known.
 	keyBytesMax, valueBytesMax int64
 }
@@ -27,6 +29,12 @@ type routes struct {
 // shardRoute is the way to one shard.
 type shardRoute struct {
 	id shard.ID
+	// ranges, slotsEpoch and slotsVersion are as in the map.
+	ranges       []shard.Range
+	slotsEpoch   shard.Epoch
+	slotsVersion uint64
+	// readHeader is shared by the shard's reads in multi-key calls. It is never modified.
+	readHeader ostrakapb.Header
 	// replicas, never empty: the preferred leader first, then voters, then the rest.
 	replicas []*node
 	// leader is the node that last answered as leader or was last named as leader; nil: not known.
@@ -34,7 +42,7 @@ type shardRoute struct {
 	leader atomic.Pointer[node]
 	// staleReads counts them, from anywhere, to give each replica its turn.
 	staleReads atomic.Uint32
-	// session is the client's with the shard: the same in every newer map.
+	// session is the client's with the shard: the same in every newer map that has the shard, whose ID is not reused.
 	session *shardSession
 	// throttles are the same in every newer map, too.
 	throttles *throttles
@@ -65,7 +73,9 @@ func (r *shardRoute) staleTurn() int { return int(r.staleReads.Add(1) / staleTur
 func newRoutes(p *pool, m *shard.Map, old *routes, hints map[shard.ID]shard.NodeID) (*routes, error) {
 	r := &routes{m: m, shards: make(map[shard.ID]*shardRoute)}
 	for _, s := range m.Shards() {
-		sr := &shardRoute{id: s.ID, throttles: new(throttles)}
+		sr := &shardRoute{id: s.ID, ranges: s.Ranges, slotsEpoch: s.SlotsEpoch, slotsVersion: s.SlotsVersion,
+			readHeader: ostrakapb.Header{Shard: uint32(s.ID)}, throttles: new(throttles)}
+		r.slotsEpoch = max(r.slotsEpoch, s.SlotsEpoch)
 		sr.staleReads.Store(rand.Uint32()) // else all clients would begin with the same replica
 		for _, replica := range inAskingOrder(s) {
 			described, ok := m.Node(replica.Node)
@@ -83,7 +93,7 @@ func newRoutes(p *pool, m *shard.Map, old *routes, hints map[shard.ID]shard.Node
 		}
 		if old != nil {
 			if before := old.shards[s.ID]; before != nil {
-				sr.throttles = before.throttles
+				sr.session, sr.throttles = before.session, before.throttles
 				if leader := before.leader.Load(); leader != nil && slices.Contains(sr.replicas, leader) {
 					sr.leader.Store(leader)
 				}
@@ -114,8 +124,8 @@ type refresher struct {
 	mu sync.Mutex
 	// running is closed when the fetch under way ends; nil: none is.
 	running chan struct{}
-	// failed is when a fetch last ended with an error of some node.
-	failed time.Time
+	// ended is when a fetch last ended, and failed when one did with an error of some node.
+	ended, failed time.Time
 	// closed refuses new fetches, so that Close can wait for the last.
 	closed bool
 	wg     sync.WaitGroup
@@ -149,9 +159,9 @@ func (c *Client) refreshSoon() <-chan struct{} {
 			c.cfg.logger.Debug("map fetch failed", "error", err)
 		}
 		r.mu.Lock()
-		r.running = nil
+		r.running, r.ended = nil, time.Now()
 		if err != nil {
-			r.failed = time.Now()
+			r.failed = r.ended
 		}
 		r.mu.Unlock()
 		close(done)
@@ -170,6 +180,36 @@ func (c *Client) search() {
 	c.refresher.mu.Unlock()
 	if again {
 		c.refreshSoon()
+	}
+}
+
+// refreshGap is the least time between fetches of the map that are made on a guess.
+const refreshGap = 50 * time.Millisecond
+
+// refreshIfDue is refreshSoon for when nothing says that there is a newer map, but there may be one.
+func (c *Client) refreshIfDue() {
+	c.refresher.mu.Lock()
+	due := time.Since(c.refresher.ended) >= refreshGap
+	c.refresher.mu.Unlock()
+	if due {
+		c.refreshSoon()
+	}
+}
+
+// pollInterval is how often a client asks one node whether the map has changed.
+const pollInterval = 5 * time.Second
+
+// pollMap keeps the map current until Close. Calls learn of a new map only when they fail, so without it a quiet client
+// could miss the replacement of every node that it knows.
+func (c *Client) pollMap() {
+	for sleep(c.ctx, jitter(pollInterval)) {
+		nodes := c.askingOrder()
+		if len(nodes) == 0 { // the client is closing
+			return
+		}
+		if resp, err := c.askMap(c.ctx, nodes[0], c.routes.Load()); err != nil || resp.GetMap() != nil {
+			c.refreshSoon()
+		}
 	}
 }
 
@@ -312,7 +352,9 @@ func (c *Client) adopt(m *shard.Map, resp *ostrakapb.MapResponse, have *routes) 
 		return err
 	}
 	for id, sr := range next.shards {
-		sr.session = c.sessions.of(id, born[id])
+		if sr.session == nil {
+			sr.session = newShardSession(born[id])
+		}
 	}
 	next.keyBytesMax, next.valueBytesMax = resp.GetKeyBytesMax(), resp.GetValueBytesMax()
 	id := resp.GetClusterId()

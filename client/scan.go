@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -114,21 +115,15 @@ func (c *Client) Scan(ctx context.Context, keys KeyRange, opts ...ScanOption) it
 			yield(Item{}, err)
 			return
 		}
-		s := &scan{c: c, options: o, next: keys.Start, end: keys.End, left: o.limit, demand: demand, slot: slotOfAll(keys)}
+		s := &scan{c: c, options: o, next: keys.Start, end: keys.End, left: o.limit, demand: demand,
+			slot: slotOfAll(keys), byShard: make(map[shard.ID]*head)}
 		if o.after != nil {
 			if behind := successor(o.after); bytes.Compare(behind, s.next) > 0 {
 				s.next = behind
 			}
 		}
-		for {
-			err := s.merge(ctx, yield)
-			if errors.Is(err, errMapChanged) {
-				continue
-			}
-			if err != nil {
-				yield(Item{}, err)
-			}
-			return
+		if err := s.merge(ctx, yield); err != nil {
+			yield(Item{}, err)
 		}
 	}
 }
@@ -145,10 +140,8 @@ func slotOfAll(keys KeyRange) int {
 // successor is the lowest key above key.
 func successor(key []byte) []byte { return append(bytes.Clone(key), 0) }
 
-// errMapChanged ends a merge whose shards are no longer those of the newest map. Slots may have moved from a
-// shard already read to one that is read later, or the other way round, so nothing that is held is worth
-// anything: the scan begins again behind the last key that it yielded.
-var errMapChanged = errors.New("the map changed during the scan")
+// errSlotsChanged says that a head's shard has other slots in the newest map.
+var errSlotsChanged = errors.New("the shard's slots changed during the scan")
 
 // scan is one running Scan.
 type scan struct {
@@ -158,25 +151,20 @@ type scan struct {
 	next, end []byte
 	// left counts down from the limit, where there is one.
 	left int
-	// routes of the merge under way.
-	routes *routes
-	demand *demand
+	// byShard has a head for each shard that has slots of the scan, all by one map: each slot is in exactly one.
+	byShard map[shard.ID]*head
+	demand  *demand
 	// slot is that of all keys; -1: they are of many.
 	slot int
 }
 
-// merge yields what is left, in order, as long as the map stays. It is a k-way merge: the heap holds the
-// shards that have more, the one with the lowest key on top.
+// merge yields the items in order. It is a k-way merge: the heap holds the shards that have more, the one with the
+// lowest key on top.
 func (s *scan) merge(ctx context.Context, yield func(Item, error) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // which ends the views, if there are any
-	s.routes = s.c.routes.Load()
-	heads, err := s.firstPages(ctx)
-	if err != nil {
-		return err
-	}
-	heap.Init(&heads)
-	for heads.Len() > 0 {
+	heads, err := s.openHeads(ctx)
+	for err == nil && heads.Len() > 0 {
 		top := heads[0]
 		item := top.pop()
 		s.next = successor(item.Key)
@@ -188,42 +176,74 @@ func (s *scan) merge(ctx context.Context, yield func(Item, error) bool) error {
 				return nil
 			}
 		}
-		if err := s.fill(ctx, top); err != nil {
-			return err
-		}
-		if len(top.page) == 0 {
+		switch err = s.fill(ctx, top); {
+		case errors.Is(err, errSlotsChanged):
+			heads, err = s.openHeads(ctx)
+		case len(top.page) == 0:
 			heap.Pop(&heads)
-		} else {
+		default:
 			heap.Fix(&heads, 0)
 		}
 	}
-	return nil
+	return err
 }
 
-// firstPages fetches one page of every shard and returns those that have items. Its goroutines end before it
-// returns.
-func (s *scan) firstPages(lasting context.Context) (heads, error) {
-	var all []*head
-	filling, ctx := errgroup.WithContext(lasting)
-	filling.SetLimit(pagesAtOnce)
-	for _, sh := range s.routes.m.Shards() {
-		if s.slot >= 0 && sh.ID != s.routes.m.ShardOf(shard.Slot(s.slot)) {
+// openHeads makes sure that every shard of the newest map has a head with items or at its end, and returns the heap of
+// those with items. Its goroutines end before it returns.
+//
+// A page covers exactly the slots of its head, so it stays valid whatever moves later. Only the heads of shards whose
+// slots have changed begin again, after the last key that was yielded. So a move costs a scan two pages.
+func (s *scan) openHeads(lasting context.Context) (heads, error) {
+	for {
+		s.assignHeads(lasting, s.c.routes.Load())
+		var changed atomic.Bool
+		filling, ctx := errgroup.WithContext(lasting)
+		filling.SetLimit(pagesAtOnce)
+		for _, h := range s.byShard {
+			filling.Go(func() error {
+				err := s.fill(ctx, h)
+				if errors.Is(err, errSlotsChanged) { // the other pages are still worth having
+					changed.Store(true)
+					return nil
+				}
+				return err
+			})
+		}
+		if err := filling.Wait(); err != nil {
+			return nil, err
+		}
+		if !changed.Load() {
+			break
+		}
+	}
+	var open heads
+	for _, h := range s.byShard {
+		if len(h.page) > 0 {
+			open = append(open, h)
+		}
+	}
+	heap.Init(&open)
+	return open, nil
+}
+
+// assignHeads divides the scan's slots among heads as a map does. It keeps the heads whose slots are unchanged.
+func (s *scan) assignHeads(lasting context.Context, rt *routes) {
+	for id, h := range s.byShard {
+		if h.route(rt) == nil {
+			h.view.close()
+			delete(s.byShard, id)
+		}
+	}
+	for id, sr := range rt.shards {
+		if s.byShard[id] != nil || len(sr.ranges) == 0 || s.slot >= 0 && sr != rt.of(shard.Slot(s.slot)) {
 			continue
 		}
-		h := &head{shard: sh.ID, more: true}
+		h := &head{shard: id, ranges: sr.ranges, more: true}
 		if s.options.consistent {
 			h.view = &scanView{lasting: lasting}
 		}
-		all = append(all, h)
-		filling.Go(func() error { return s.fill(ctx, h) })
+		s.byShard[id] = h
 	}
-	if err := filling.Wait(); err != nil {
-		return nil, err
-	}
-	if s.options.consistent && s.c.routes.Load() != s.routes { // a slot may have moved between two moments: into both, or out of both
-		return nil, errMapChanged
-	}
-	return slices.DeleteFunc(heads(all), func(h *head) bool { return len(h.page) == 0 }), nil
 }
 
 // fill fetches pages of one shard until it holds an item or the shard has no more.
@@ -248,7 +268,7 @@ func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, erro
 	if h.view.begun() {
 		return h.view.next(ctx, s.c.cfg.timeout, size)
 	}
-	p := &pageCall{scanRoutes: s.routes, view: h.view, request: &ostrakapb.ScanRequest{
+	p := &pageCall{head: h, request: &ostrakapb.ScanRequest{
 		Header:   new(ostrakapb.Header),
 		Shard:    uint32(h.shard),
 		Start:    s.next,
@@ -269,48 +289,56 @@ func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, erro
 // pageCall is the sender that fetches one page of one shard.
 type pageCall struct {
 	singleCall
-	// scanRoutes are those that the scan began with. It must begin again with newer ones.
-	scanRoutes *routes
-	request    *ostrakapb.ScanRequest
-	response   *ostrakapb.ScanResponse
-	// view is the consistent scan's stream that this call opens; nil: the page stands alone.
-	view *scanView
+	head     *head
+	request  *ostrakapb.ScanRequest
+	response *ostrakapb.ScanResponse
 }
 
 func (p *pageCall) locate(rt *routes, _ *request) (*shardRoute, error) {
-	if rt != p.scanRoutes {
-		return nil, errMapChanged
+	if sr := p.head.route(rt); sr != nil {
+		return sr, nil
 	}
-	return rt.shards[shard.ID(p.request.GetShard())], nil
+	return nil, errSlotsChanged
 }
 
 func (p *pageCall) send(ctx context.Context, _ []*request) {
 	r, req := &p.req, p.request
 	p.identify(req.Header)
+	req.SlotsVersion = new(r.route.slotsVersion)
 	p.fillRead(readFields{&req.Level, &req.AtLeastVersion, &req.AtLeastIndex, &req.MaxAgeUs}, r)
 	f := p.rpc(ctx, 0, func(ctx context.Context) (err error) {
-		if p.view != nil {
-			p.response, err = p.view.begin(ctx, r.node, req)
+		if view := p.head.view; view != nil {
+			p.response, err = view.begin(ctx, r.node, req)
 			return err
 		}
 		p.response, err = r.node.kv.Scan(ctx, req)
 		return err
 	})
 	if f == nil && r.anyReplica {
-		f = p.demand.check(p.response, r.route.id)
+		f = p.demand.check(p.response, p.routes, r.route.id)
 	}
 	r.attempted(f)
 }
 
 // head is one shard's part of a merge: what it holds of its current page.
 type head struct {
-	shard  shard.ID
+	shard shard.ID
+	// ranges are the slots that its pages cover.
+	ranges []shard.Range
 	page   []*ostrakapb.Item
 	state  State // that the page shows
 	cursor []byte
 	// more: the shard has items behind the page.
 	more bool
 	view *scanView // of a consistent scan
+}
+
+// route returns nil if the head's shard has other slots by these routes.
+func (h *head) route(rt *routes) *shardRoute {
+	if sr := rt.shards[h.shard]; sr != nil && slices.Equal(sr.ranges, h.ranges) {
+		return sr
+	}
+	return nil
 }
 
 func (h *head) pop() Item {

@@ -32,11 +32,15 @@ type scanView struct {
 
 func (v *scanView) begun() bool { return v != nil && v.stream != nil }
 
-// begin opens the stream, and returns its first page unless ctx ends before.
-func (v *scanView) begin(ctx context.Context, n *node, r *ostrakapb.ScanRequest) (*ostrakapb.ScanResponse, error) {
-	if v.begun() { // what it showed was not new enough
+func (v *scanView) close() {
+	if v.begun() {
 		v.cancel()
 	}
+}
+
+// begin opens the stream, and returns its first page unless ctx ends before.
+func (v *scanView) begin(ctx context.Context, n *node, r *ostrakapb.ScanRequest) (*ostrakapb.ScanResponse, error) {
+	v.close() // what it showed was not new enough
 	lasting, cancel := context.WithCancel(context.WithValue(v.lasting, sendMarkKey{}, markOf(ctx)))
 	inTime := context.AfterFunc(ctx, cancel)
 	stream, err := n.kv.ScanView(lasting)

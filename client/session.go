@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 // The cluster knows a write by its request ID: the client's ID, a session, and a number in that session. All attempts
@@ -17,31 +16,20 @@ import (
 // refusal of a write of a session that the shard doesn't know. Shards forget sessions, and results; then they say so, and it
 // is the client that knows whether an earlier attempt may have been applied. If so, the outcome is unknown; if not,
 // the write gets a new ID.
-
-// sessions are a client's, for all shards that it ever knew: an ID must never be reused, even if its shard is gone.
-type sessions struct {
-	mu      sync.Mutex
-	byShard map[shard.ID]*shardSession
-}
-
-// of returns a shard's. born is for a new one; 0: not known.
-func (s *sessions) of(id shard.ID, born int64) *shardSession {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	known := s.byShard[id]
-	if known == nil {
-		known = new(shardSession)
-		known.current.Store(newSession(born, 1))
-		if s.byShard == nil {
-			s.byShard = make(map[shard.ID]*shardSession)
-		}
-		s.byShard[id] = known
-	}
-	return known
-}
+//
+// Sessions stay behind when slots move. So a write that may have been applied is retried at the shard of its session,
+// even if the map has given its slot to another. That shard returns the result, or says that the write was never
+// applied. Only then does the write get a new ID, at the new owner.
 
 // shardSession is the session with a shard in which writes are numbered at the moment.
 type shardSession struct{ current atomic.Pointer[session] }
+
+// newShardSession starts at a time of the shard; 0: not known yet.
+func newShardSession(born int64) *shardSession {
+	h := new(shardSession)
+	h.current.Store(newSession(born, 1))
+	return h
+}
 
 // begin gives out the next number, of another session where the current one is full. That is born a millisecond before it: the shard has passed that
 // time, too, and need not be asked for another.
@@ -139,8 +127,8 @@ type writeID struct {
 	maybeDone bool
 }
 
-// errMoved: a shard may have applied a write, and its key is now in another, which would not recognize a retry.
-var errMoved = errors.New("the key moved to another shard before the write could be retried")
+// errMoved: the only shard that could say whether it applied a write has left the map.
+var errMoved = errors.New("the write's shard was removed before the write could be retried")
 
 // take assigns an ID in this shard's session, unless the write has one. opening: the cluster has sessions.
 func (w *writeID) take(with *shardSession, opening bool) error {
@@ -191,6 +179,9 @@ func (w *writeID) judge(f *failure) {
 			return
 		}
 		w.drop()
+	case f.remedy == refreshMap && f.detail.GetNeverApplied():
+		w.maybeDone = false
+		w.drop() // the shard would give this ID the same answer even if the slot came back
 	case errors.Is(f.err, ErrOutcomeUnknown):
 		if w.repeatable() {
 			w.maybeDone = w.maybeDone || !w.asks

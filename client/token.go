@@ -25,6 +25,10 @@ const (
 	tokenBytesMax = 64 << 10
 )
 
+// tokenEpoch stands in a read token in place of a shard, with the epoch at which slots last moved as its version. It is
+// absent if none ever did. Clients that know nothing of moves ignore it, and merge it correctly.
+const tokenEpoch = shard.MetaGroup
+
 var tokenTable = crc32.MakeTable(crc32.Castagnoli)
 
 // clusterMark tells clusters apart.

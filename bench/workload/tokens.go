@@ -30,7 +30,9 @@ func shardOfWrite(token client.ReadToken) (uint32, error) {
 		return 0, err
 	}
 	for shard := range versions {
-		return shard, nil
+		if shard != 0 { // which holds the epoch
+			return shard, nil
+		}
 	}
 	return 0, fmt.Errorf("the token %q names no shard", token)
 }
