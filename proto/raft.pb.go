@@ -32,6 +32,8 @@ const (
 	NodePhase_NODE_PHASE_ADOPTING NodePhase = 2
 	// Its replicas run, or have run.
 	NodePhase_NODE_PHASE_MEMBER NodePhase = 3
+	// It was removed from its cluster, and runs no replica.
+	NodePhase_NODE_PHASE_REMOVED NodePhase = 4
 )
 
 // Enum value maps for NodePhase.
@@ -41,12 +43,14 @@ var (
 		1: "NODE_PHASE_BLANK",
 		2: "NODE_PHASE_ADOPTING",
 		3: "NODE_PHASE_MEMBER",
+		4: "NODE_PHASE_REMOVED",
 	}
 	NodePhase_value = map[string]int32{
 		"NODE_PHASE_UNSPECIFIED": 0,
 		"NODE_PHASE_BLANK":       1,
 		"NODE_PHASE_ADOPTING":    2,
 		"NODE_PHASE_MEMBER":      3,
+		"NODE_PHASE_REMOVED":     4,
 	}
 )
 
@@ -137,7 +141,9 @@ type Handshake struct {
 	// Counts the node's starts; of two addresses the one with the higher incarnation is true.
 	Incarnation uint64 `protobuf:"varint,5,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// The node the sender means to speak to; a node with another id refuses. Empty: anyone.
-	TargetNodeId  string `protobuf:"bytes,6,opt,name=target_node_id,json=targetNodeId,proto3" json:"target_node_id,omitempty"`
+	TargetNodeId string `protobuf:"bytes,6,opt,name=target_node_id,json=targetNodeId,proto3" json:"target_node_id,omitempty"`
+	// The zone that the node was started with; empty: none. Not set on Raft streams.
+	Zone          string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +220,13 @@ func (x *Handshake) GetTargetNodeId() string {
 	return ""
 }
 
+func (x *Handshake) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 type HelloResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Self  *Handshake             `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
@@ -223,7 +236,11 @@ type HelloResponse struct {
 	Nodes []*MapNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Phase NodePhase  `protobuf:"varint,4,opt,name=phase,proto3,enum=ostraka.v1.NodePhase" json:"phase,omitempty"`
 	// The node was told which address to advertise, and does not take the one that a bootstrap names.
-	AddressFixed  bool `protobuf:"varint,5,opt,name=address_fixed,json=addressFixed,proto3" json:"address_fixed,omitempty"`
+	AddressFixed bool `protobuf:"varint,5,opt,name=address_fixed,json=addressFixed,proto3" json:"address_fixed,omitempty"`
+	// The answering node's memory limit; 0: none.
+	MemoryLimitBytes int64 `protobuf:"varint,6,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	// The caller was removed from the cluster.
+	CallerRemoved bool `protobuf:"varint,7,opt,name=caller_removed,json=callerRemoved,proto3" json:"caller_removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,6 +306,20 @@ func (x *HelloResponse) GetPhase() NodePhase {
 func (x *HelloResponse) GetAddressFixed() bool {
 	if x != nil {
 		return x.AddressFixed
+	}
+	return false
+}
+
+func (x *HelloResponse) GetMemoryLimitBytes() int64 {
+	if x != nil {
+		return x.MemoryLimitBytes
+	}
+	return 0
+}
+
+func (x *HelloResponse) GetCallerRemoved() bool {
+	if x != nil {
+		return x.CallerRemoved
 	}
 	return false
 }
@@ -2267,7 +2298,7 @@ var File_ostraka_v1_raft_proto protoreflect.FileDescriptor
 const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"\x15ostraka/v1/raft.proto\x12\n" +
-	"ostraka.v1\x1a\x16ostraka/v1/admin.proto\"\xbd\x01\n" +
+	"ostraka.v1\x1a\x16ostraka/v1/admin.proto\"\xd1\x01\n" +
 	"\tHandshake\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -2275,13 +2306,16 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12 \n" +
 	"\vincarnation\x18\x05 \x01(\x04R\vincarnation\x12$\n" +
-	"\x0etarget_node_id\x18\x06 \x01(\tR\ftargetNodeId\"\xe6\x01\n" +
+	"\x0etarget_node_id\x18\x06 \x01(\tR\ftargetNodeId\x12\x12\n" +
+	"\x04zone\x18\a \x01(\tR\x04zone\"\xbb\x02\n" +
 	"\rHelloResponse\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.ostraka.v1.HandshakeR\x04self\x12-\n" +
 	"\x04plan\x18\x02 \x01(\v2\x19.ostraka.v1.BootstrapPlanR\x04plan\x12)\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x13.ostraka.v1.MapNodeR\x05nodes\x12+\n" +
 	"\x05phase\x18\x04 \x01(\x0e2\x15.ostraka.v1.NodePhaseR\x05phase\x12#\n" +
-	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\"\xca\x02\n" +
+	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\x12,\n" +
+	"\x12memory_limit_bytes\x18\x06 \x01(\x03R\x10memoryLimitBytes\x12%\n" +
+	"\x0ecaller_removed\x18\a \x01(\bR\rcallerRemoved\"\xca\x02\n" +
 	"\rBootstrapPlan\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -2449,12 +2483,13 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	" \x01(\x04R\aapplied\x12\x1c\n" +
 	"\awall_ms\x18\v \x01(\x03H\x00R\x06wallMs\x88\x01\x01B\n" +
 	"\n" +
-	"\b_wall_ms*m\n" +
+	"\b_wall_ms*\x85\x01\n" +
 	"\tNodePhase\x12\x1a\n" +
 	"\x16NODE_PHASE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_PHASE_BLANK\x10\x01\x12\x17\n" +
 	"\x13NODE_PHASE_ADOPTING\x10\x02\x12\x15\n" +
-	"\x11NODE_PHASE_MEMBER\x10\x03*H\n" +
+	"\x11NODE_PHASE_MEMBER\x10\x03\x12\x16\n" +
+	"\x12NODE_PHASE_REMOVED\x10\x04*H\n" +
 	"\vRefusalCode\x12\x1c\n" +
 	"\x18REFUSAL_CODE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REFUSAL_CODE_NO_REPLICA\x10\x012\xfe\x02\n" +

@@ -42,6 +42,8 @@ type Host struct {
 	checkingClocks, metaChanged chan struct{}
 	// movesDue holds a token when a move may have work to do.
 	movesDue chan struct{}
+	// membersChanged holds a token when the reconciler may have a step to take.
+	membersChanged chan struct{}
 
 	mu     sync.RWMutex
 	closed bool
@@ -58,7 +60,8 @@ func NewHost(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h := &Host{cfg: full, groups: make(map[shard.ID]*Group), snapshotPace: newSnapshotPace(full.Snapshots.BytesPerSecond),
-		checkingClocks: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1), movesDue: make(chan struct{}, 1)}
+		checkingClocks: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1), movesDue: make(chan struct{}, 1),
+		membersChanged: make(chan struct{}, 1)}
 	h.confirmer = newConfirmer(full.Node, full.Timing.Election, full.Transport.Confirm)
 	h.memory, h.auditor, h.verifier = newMemory(&full), newAuditor(full.Verify), newVerifier()
 	h.scheduler = newScheduler(h)
@@ -140,6 +143,7 @@ func (h *Host) start(r *replica, publish func()) error {
 	if closed {
 		return errors.Join(ErrStopped, r.stop())
 	}
+	token(h.membersChanged)
 	return nil
 }
 

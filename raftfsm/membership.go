@@ -186,6 +186,28 @@ func (l *life) progress(v voter) transport.Progress {
 // reconcileParallel is how many groups of a node are looked after at once: one may wait for a node that doesn't answer.
 const reconcileParallel = 8
 
+// After a change of the cluster's state or of a group, the reconciler looks again after reconcilePauseMin. The pause
+// doubles while nothing happens, up to a quarter of the election timeout.
+const reconcilePauseMin = 5 * time.Millisecond
+
+// keepMembers is the reconciler's goroutine.
+func (s *scheduler) keepMembers() {
+	pauseMax := s.host.cfg.Timing.Election / 4
+	pause := pauseMax
+	for {
+		timer := time.NewTimer(pause)
+		select {
+		case <-timer.C:
+			pause = min(2*pause, pauseMax)
+		case <-s.host.membersChanged:
+			pause = min(reconcilePauseMin, pauseMax)
+		case <-s.ctx.Done():
+			return
+		}
+		s.reconcile()
+	}
+}
+
 // reconcile takes a step in each group that has one to take.
 func (s *scheduler) reconcile() {
 	places := make(chan struct{}, reconcileParallel)
@@ -270,6 +292,9 @@ func (l *life) reconcile(ctx context.Context, c Cluster) error {
 	for _, try := range []func(context.Context) (did bool, err error){step.report, step.remove, step.add, step.promote} {
 		did, err := try(ctx)
 		if did {
+			if err == nil {
+				token(l.replica.host.membersChanged)
+			}
 			return err
 		}
 		reasons = errors.Join(reasons, err)

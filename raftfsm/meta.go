@@ -29,6 +29,7 @@ func newMeta(h *Host, id shard.ReplicaID, seed *ClusterState) *Meta {
 		m.changes.notify()
 		token(h.metaChanged)
 		token(h.movesDue)
+		token(h.membersChanged)
 	}
 	m.replica = replica{host: h, group: shard.MetaGroup, id: id,
 		log:        h.cfg.Logger.With("shard", "meta", "replica", id),

@@ -74,8 +74,8 @@ func newScheduler(h *Host) *scheduler {
 	s.every(election, s.watch)
 	s.every(2*election, s.balance)
 	s.every(election/2, s.room)
-	s.every(election/4, s.reconcile)
 	s.everyOrOn(election/4, h.movesDue, s.moves)
+	s.jobs.Go(s.keepMembers)
 	s.every(useWindow, s.rotateUse)
 	s.jobs.Go(func() { h.auditor.run(s.ctx) })
 	if h.cfg.Verify.Every > 0 {

@@ -34,7 +34,11 @@ type Config struct {
 	// Peers are addresses of other nodes. They are needed only when all addresses of a cluster have changed since
 	// this node last ran.
 	Peers []string
-	// Zone is where replicas of one shard should not all be; empty: unknown.
+	// Join are addresses of nodes of a running cluster. A blank node asks them to add it, until it is a member. For a
+	// member they count as Peers.
+	Join []string
+	// Zone is the node's failure domain; a shard's replicas are spread over zones. Empty: the zone that the cluster has
+	// recorded for the node, if any.
 	Zone string
 	// HTTPListen is the host:port of metrics, health and, with PProf, profiles; empty: none.
 	HTTPListen string
@@ -130,6 +134,14 @@ func (c Config) withDefaults() (Config, error) {
 		if err := identity.CheckReachable("peers", p); err != nil {
 			return c, err
 		}
+	}
+	for _, p := range c.Join {
+		if err := identity.CheckReachable("join", p); err != nil {
+			return c, err
+		}
+	}
+	if err := identity.CheckZone(c.Zone); err != nil {
+		return c, err
 	}
 	if c.HTTPListen != "" {
 		if err := identity.CheckAddress("http-listen", c.HTTPListen); err != nil {

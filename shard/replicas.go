@@ -13,8 +13,11 @@ const lifeBits = 32
 // Life is the part of an incarnation that says in which life the node is, from 0 up.
 func Life(incarnation uint64) uint64 { return incarnation >> lifeBits }
 
+// FirstIncarnation is the incarnation with which a life begins.
+func FirstIncarnation(life uint64) uint64 { return life << lifeBits }
+
 // NextLife is the incarnation with which the next life begins: no start of it has been made yet.
-func NextLife(incarnation uint64) uint64 { return (Life(incarnation) + 1) << lifeBits }
+func NextLife(incarnation uint64) uint64 { return FirstIncarnation(Life(incarnation) + 1) }
 
 // WithReplicas is the map at the next epoch in which the given shards have other replicas and another preferred leader.
 // Their slots are not looked at: they stay as they are. Errors: ErrInvalidMap, for a shard that the map doesn't know too.

@@ -69,6 +69,8 @@ const (
 	MoveTime = false
 	// Born: a shard that has given all its slots away takes its first ones again.
 	Born = false
+	// RemoveFirst: a group removes the replica of a leaving node before the one that takes its place has a vote.
+	RemoveFirst = false
 	// MemoryBit: when a replica applies a write of the key "{TAG}rot/ID" with its own id, a bit of the value flips in its memory. It is not a
 	// measure that is taken out, but what the comparison of replicas must find.
 	MemoryBit = false

@@ -43,6 +43,7 @@ var (
 	MoveCounter    = on("move-counter")
 	MoveTime       = on("move-time")
 	Born           = on("born")
+	RemoveFirst    = on("remove-first")
 	MemoryBit      = on("memory-bit")
 )
 

@@ -35,6 +35,8 @@ type ClusterState struct {
 	Eviction Eviction
 	// Moves are the moves of slots that are under way, in order of ID.
 	Moves []Move
+	// Removed are the nodes that were removed last, the oldest first.
+	Removed []Tombstone
 	// Settings, Jobs, Retired and NextShard belong to the planner. Jobs are in order of ID, and the newest is kept.
 	Settings Settings
 	Jobs     []Job
@@ -129,6 +131,7 @@ type stateRecord struct {
 	NextReplica shard.ReplicaID `msgpack:"r"`
 	Eviction    Eviction        `msgpack:"v,omitempty"`
 	Moves       []Move          `msgpack:"o,omitempty"`
+	Removed     []Tombstone     `msgpack:"x,omitempty"`
 	Settings    Settings        `msgpack:"b,omitempty"`
 	Jobs        []Job           `msgpack:"j,omitempty"`
 	Retired     []Retirement    `msgpack:"d,omitempty"`
@@ -138,7 +141,7 @@ type stateRecord struct {
 func recordOf(s *ClusterState, index uint64) *stateRecord {
 	return &stateRecord{Format: metaFormat, Index: index, ClusterID: s.ClusterID, FormatLevel: s.FormatLevel,
 		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica,
-		Eviction: s.Eviction, Moves: s.Moves,
+		Eviction: s.Eviction, Moves: s.Moves, Removed: s.Removed,
 		Settings: s.Settings, Jobs: s.Jobs, Retired: s.Retired, NextShard: s.NextShard}
 }
 
@@ -157,7 +160,7 @@ func (r *stateRecord) state() (*ClusterState, error) {
 		return nil, err
 	}
 	s := &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta,
-		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves,
+		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves, Removed: r.Removed,
 		Settings: r.Settings, Jobs: r.Jobs, Retired: r.Retired, NextShard: r.NextShard}
 	if err := errors.Join(s.checkMoves(), s.checkJobs()); err != nil {
 		return nil, err

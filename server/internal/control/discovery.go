@@ -48,7 +48,7 @@ func (n *Node) advertisedAddress() string {
 // handshake tells others who this node is.
 func (n *Node) handshake(target shard.NodeID) *ostrakapb.Handshake {
 	return &ostrakapb.Handshake{Format: handshakeFormat, ClusterId: n.ClusterID(), NodeId: string(n.cfg.ID),
-		Address: n.advertisedAddress(), Incarnation: n.Incarnation(), TargetNodeId: string(target)}
+		Address: n.advertisedAddress(), Incarnation: n.Incarnation(), TargetNodeId: string(target), Zone: n.cfg.Zone}
 }
 
 // discover is the goroutine that keeps the node and its peers able to find each other. It records the node's address in

@@ -41,9 +41,9 @@ import (
 // Config is what a Node needs. The caller has validated it and filled in the defaults.
 type Config struct {
 	ID shard.NodeID
-	// Listen, Advertise and Peers are as in server.Config.
-	Listen, Advertise string
-	Peers             []string
+	// Listen, Advertise, Zone, Peers and Join are as in server.Config.
+	Listen, Advertise, Zone string
+	Peers, Join             []string
 	// Promise is transport.Config.Promise.
 	Promise time.Duration
 	// Storage and Host are templates: the Node adds its ID, Logger, Fatal and what depends on its cluster.
@@ -92,6 +92,8 @@ type Node struct {
 	draining  atomic.Bool
 	// superseded means that the node has rejoined with an empty data directory since this one was in use.
 	superseded atomic.Bool
+	// removed means that the node was removed from its cluster.
+	removed atomic.Bool
 
 	// ctx ends the node's goroutines, and background joins them.
 	ctx        context.Context

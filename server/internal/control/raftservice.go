@@ -50,7 +50,7 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 func (n *Node) helloAnswer() *ostrakapb.HelloResponse {
 	id := n.identity.Load()
 	answer := &ostrakapb.HelloResponse{Self: n.handshake(""), Plan: id.Plan(), Phase: id.Phase.Proto(),
-		AddressFixed: n.cfg.Advertise != ""}
+		AddressFixed: n.cfg.Advertise != "", MemoryLimitBytes: n.cfg.Host.MaxMemory}
 	for id, e := range n.book.snapshot() {
 		answer.Nodes = append(answer.Nodes,
 			&ostrakapb.MapNode{Id: string(id), Address: e.Address, Incarnation: e.Incarnation})

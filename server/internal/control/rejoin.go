@@ -204,7 +204,7 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 		return err
 	}
 	// Each generation uses up replica IDs, and a build that can't read the cluster's state would refuse every one.
-	if err := n.checkBuild(ctx, part.state(), id, address); err != nil {
+	if err := n.checkBuild(ctx, n.FormatLevel(), id, address); err != nil {
 		n.blanks.backOff(id)
 		return err
 	}
@@ -229,17 +229,20 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 }
 
 // checkBuild returns nil if a blank node's build supports the cluster's format level.
-func (n *Node) checkBuild(ctx context.Context, state *raftfsm.ClusterState, id shard.NodeID, address string) error {
+func (n *Node) checkBuild(ctx context.Context, needed uint32, id shard.NodeID, address string) error {
 	var level uint32
 	err := n.withConn(address, func(conn *grpc.ClientConn) (err error) {
 		level, err = n.supportedLevel(ctx, conn, id)
 		return err
 	})
-	if err == nil && level < state.FormatLevel {
-		err = fmt.Errorf("%w: %s supports format level %d, the cluster is at %d: start it with a newer build",
-			ErrTooOld, id, level, state.FormatLevel)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %s at %s: %v", ErrNodeUnreachable, id, address, err)
+	case level < needed:
+		return fmt.Errorf("%w: %s supports format level %d, the cluster is at %d: start it with a newer build",
+			ErrTooOld, id, level, needed)
 	}
-	return err
+	return nil
 }
 
 // checkAllSpare returns nil if every group keeps its quorum without a node's replicas. The node's disk may merely be

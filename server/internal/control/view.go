@@ -80,6 +80,9 @@ func (n *Node) Draining() bool { return n.draining.Load() }
 // Superseded reports whether the cluster has gone on with another life of this node.
 func (n *Node) Superseded() bool { return n.superseded.Load() }
 
+// Removed reports whether the node was removed from its cluster. It then serves nothing.
+func (n *Node) Removed() bool { return n.removed.Load() }
+
 // LostReplicas are the node's replicas that must not run again, by group.
 func (n *Node) LostReplicas() map[shard.ID]shard.ReplicaID {
 	m := n.membership.Load()

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 )
 
 // ErrInvalid is wrapped by complaints about a node ID or an address. It is server.ErrConfig.
@@ -19,6 +20,18 @@ var nodeIDPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 func CheckNodeID(id string) error {
 	if !nodeIDPattern.MatchString(id) {
 		return fmt.Errorf("%w: node id %q: want 1 to 64 letters, digits, '.', '_' or '-'", ErrInvalid, id)
+	}
+	return nil
+}
+
+// zoneBytesMax bounds the name of a zone.
+const zoneBytesMax = 256
+
+// CheckZone accepts the name of a zone, which may be empty.
+func CheckZone(zone string) error {
+	if len(zone) > zoneBytesMax || !utf8.ValidString(zone) || strings.ContainsFunc(zone, unicode.IsControl) {
+		return fmt.Errorf("%w: zone: want at most %d bytes of text, without control characters", ErrInvalid,
+			zoneBytesMax)
 	}
 	return nil
 }
