@@ -10,21 +10,23 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// Who belongs to a group is said by the cluster's state, and done by the group's leader: it compares its raft configuration
-// with what is wanted and takes one step towards it, again and again. So nothing has to be remembered about a replacement
-// that is under way, and whoever leads next goes on with it:
+// The cluster's state says who belongs to a group, and the group's leader carries that out: it compares its Raft
+// configuration with the wanted members and takes one step, again and again. So nothing has to be remembered about a
+// change that is under way, and the next leader continues it. A replica moves to another node like this (' has no vote):
 //
-//	wanted 7 8 13'   configured   step
-//	                 7 8 9        9 is not wanted any more: removed, if the group can do without it
-//	                 7 8          13 is missing, and its node runs it: added, without a vote
-//	                 7 8 13'      13 has caught up, and has settled: it gets a vote
-//	                 7 8 13       the meta group is told
+//	wanted       configured   step
+//	7 8 9 13'    7 8 9        13 is missing, and its node runs it: add it as a non-voter
+//	7 8 9 13'    7 8 9 13'    13 has caught up: promote it
+//	7 8 9 13'    7 8 9 13     report that to the meta group, which then drops 9
+//	7 8 13       7 8 9 13     remove 9, after a leadership transfer if it leads
 //
-// (' has no vote.) The old one goes first: it is no help, and in an even group it does harm, as it counts for the majority.
+// Removal is the last step tried. So a non-voter of the meta group is promoted before the voter that it succeeds goes.
+// Only a replica that is replaced on its own node goes first, since a node runs one replica of a group.
 //
 // A replica that lost its data must not be one of those by whom a majority is made up. So before a voter is removed, a
 // majority of those that stay must have shown that they live and have what the leader has. raft adds what is left: it takes a
@@ -277,6 +279,12 @@ func (l *life) reconcile(ctx context.Context, c Cluster) error {
 	if !ok || l.agreed.state == state && sameServers(l.agreed.servers, configured) {
 		return nil
 	}
+	if knownbad.RemoveFirst && l.replica.group != shard.MetaGroup {
+		want = slices.DeleteFunc(want, func(m Member) bool {
+			node, _ := state.Map.Node(m.Node)
+			return node.State == shard.NodeLeaving
+		})
+	}
 	step := memberStep{life: l, cluster: c, at: at, want: want}
 	switch {
 	case at == 0:
@@ -289,7 +297,7 @@ func (l *life) reconcile(ctx context.Context, c Cluster) error {
 	}
 	// Each looks for something to do, and the first that does something ends the beat.
 	var reasons error
-	for _, try := range []func(context.Context) (did bool, err error){step.report, step.remove, step.add, step.promote} {
+	for _, try := range []func(context.Context) (did bool, err error){step.report, step.add, step.promote, step.remove} {
 		did, err := try(ctx)
 		if did {
 			if err == nil {
@@ -464,9 +472,16 @@ func (s *memberStep) promote(ctx context.Context) (did bool, err error) {
 	return false, err
 }
 
-// roomForVoters: all replicas of a shard are to vote, of the meta group MetaVotersMax.
+// roomForVoters reports whether another member may vote. All replicas of a shard do; of the meta group, MetaVotersMax
+// of those that stay.
 func (s *memberStep) roomForVoters() bool {
-	return s.life.replica.group != shard.MetaGroup || s.voters() < MetaVotersMax
+	staying := 0
+	for _, m := range s.configured {
+		if _, wanted := find(s.want, m.Replica); wanted && m.Voter {
+			staying++
+		}
+	}
+	return s.life.replica.group != shard.MetaGroup || staying < MetaVotersMax
 }
 
 func (s *memberStep) voters() (voters int) {

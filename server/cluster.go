@@ -66,6 +66,9 @@ func (n *Node) MetaLeader() shard.NodeID { return n.control.MetaLeader() }
 // Draining reports whether the node is shutting down.
 func (n *Node) Draining() bool { return n.control.Draining() }
 
+// Removed reports whether the node was removed from its cluster. It then serves nothing.
+func (n *Node) Removed() bool { return n.control.Removed() }
+
 // Superseded reports whether the cluster has replaced this node with one that started with an empty directory.
 func (n *Node) Superseded() bool { return n.control.Superseded() }
 

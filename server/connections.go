@@ -72,7 +72,7 @@ func (n *Node) limitGRPC(inner net.Listener) *connlimit.Listener {
 	})
 }
 
-// reserveDescriptors divides the descriptors again, once the node knows its replicas and peers.
+// reserveDescriptors divides the descriptors again, whenever the node's replicas or peers change.
 func (n *Node) reserveDescriptors(m *shard.Map) {
 	b := n.cfg.budget(m)
 	n.listener.SetLimits(b.GRPCLimits())

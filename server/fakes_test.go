@@ -43,6 +43,7 @@ func (n *fakeNode) Host() *raftfsm.Host        { return nil }
 func (n *fakeNode) Map() *shard.Map            { return n.m }
 func (n *fakeNode) ClusterID() string          { return n.clusterID }
 func (n *fakeNode) Adopting() bool             { return n.adopting }
+func (n *fakeNode) Removed() bool              { return false }
 func (n *fakeNode) Draining() bool             { return n.draining }
 func (n *fakeNode) NodeID() shard.NodeID       { return n.id }
 func (n *fakeNode) FormatLevel() uint32        { return cmp.Or(n.level, FormatLevel) }

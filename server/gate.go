@@ -59,6 +59,9 @@ func (g *gate) call(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 	started := time.Now()
 	resp, err := func() (resp any, err error) {
 		defer g.survive(info.FullMethod, &err)
+		if err := g.refuseRemoved(info.FullMethod); err != nil {
+			return nil, err
+		}
 		return handler(ctx, req)
 	}()
 	err = g.explain.status(err)
@@ -95,11 +98,30 @@ func (g *gate) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	started := time.Now()
 	err := func() (err error) {
 		defer g.survive(info.FullMethod, &err)
+		if err := g.refuseRemoved(info.FullMethod); err != nil {
+			return err
+		}
 		return handler(srv, stream)
 	}()
 	err = g.explain.status(err)
 	g.metrics.ended(info.FullMethod, err, time.Since(started))
 	return err
+}
+
+// refuseRemoved refuses a call to a node that was removed. The node still tells its status, and the last map that it
+// knew, by which a client finds the cluster.
+func (g *gate) refuseRemoved(method string) error {
+	if !g.explain.node.Removed() {
+		return nil
+	}
+	switch {
+	case method == ostrakapb.KV_Pipeline_FullMethodName: // see refusal
+		return fmt.Errorf("%w: %v", reqerr.ErrUnsupported, reqerr.ErrRemoved)
+	case method == ostrakapb.Admin_Status_FullMethodName, method == ostrakapb.Admin_Map_FullMethodName,
+		method == ostrakapb.Raft_Hello_FullMethodName, !strings.HasPrefix(method, "/ostraka."):
+		return nil
+	}
+	return reqerr.ErrRemoved
 }
 
 // fromNode reports whether only nodes call the method.

@@ -18,6 +18,7 @@ type nodeView interface {
 	// Host runs the node's replicas; nil while the node is blank or starting.
 	Host() *raftfsm.Host
 	Draining() bool
+	Removed() bool
 	// Address is where a node listens, as far as this one knows.
 	Address(shard.NodeID) (string, bool)
 	Limits() Limits

@@ -64,7 +64,8 @@ func (n *Node) controlConfig() control.Config {
 			Snapshots: c.Snapshots, Verify: c.Verify, Reaping: c.Reaping, MaxMemory: c.MaxMemory,
 			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax,
 			OnMove: func(r raftfsm.MoveResult, fenced time.Duration) { n.metrics.moveEnded(r, fenced) }},
-		OnJoin:      n.reserveDescriptors,
+		OnResize:    n.reserveDescriptors,
+		OnRemoved:   func() { n.stopPipelines() },
 		OnReadiness: n.health.report,
 	}
 }

@@ -208,6 +208,31 @@ func (t *Transport) Reach(node shard.NodeID) {
 	}
 }
 
+// Disconnect ends the streams and closes the connections to a node that is no longer a peer. gRPC would otherwise
+// redial its address for ever.
+func (t *Transport) Disconnect(node shard.NodeID) {
+	t.mu.RLock()
+	p := t.peers[node]
+	t.mu.RUnlock()
+	if p == nil {
+		return
+	}
+	p.diskFull.Store(false)
+	if d := p.link.up(); d != nil {
+		d.pipe.fail(ErrClosed)
+	}
+	p.mu.Lock()
+	accepted, bulk := p.accepted, p.bulk
+	p.bulk = nil
+	p.mu.Unlock()
+	if accepted != nil {
+		accepted.fail(ErrClosed)
+	}
+	if bulk != nil {
+		t.closeAside(bulk)
+	}
+}
+
 // resolve asks the address book.
 func (t *Transport) resolve(node shard.NodeID) (string, error) {
 	address, ok := t.cfg.Resolve(node)

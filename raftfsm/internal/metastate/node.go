@@ -48,6 +48,19 @@ func (s *ClusterState) WithNodeAdded(node shard.Node) (*ClusterState, error) {
 	return &next, nil
 }
 
+// WithZone returns the state in which a node has the zone that it was started with; s itself if a later start is known.
+func (s *ClusterState) WithZone(id shard.NodeID, zone string, incarnation uint64) (*ClusterState, error) {
+	node, ok := s.Map.Node(id)
+	if !ok || node.Zone == zone || node.Incarnation > incarnation {
+		return s, nil
+	}
+	node.Zone = zone
+	next := *s
+	var err error
+	next.Map, err = s.Map.WithNode(node)
+	return &next, err
+}
+
 // WithoutMetaReplica returns the state in which a leaving node, which holds no shard replica, has no meta replica
 // either; s itself if that is so already. The removal can't be cancelled after this. Errors: ErrBadMeta, which wraps
 // ErrLastVoter until another node votes.

@@ -25,8 +25,7 @@ type addressBook struct {
 	changed func()
 
 	mu sync.RWMutex
-	// members are the nodes of the plan and of every map seen. The set only grows, because replaying a log takes the
-	// map through its earlier states.
+	// members are the nodes of the maps seen, but for those that keepOnly has dropped.
 	members map[shard.NodeID]bool
 	entries map[shard.NodeID]identity.Location
 	// claimed is the latest start of this node that others know of.
@@ -80,7 +79,8 @@ func plausible(claimed, known uint64) bool {
 }
 
 // learnMap notes the members and addresses of a map. The cluster has agreed on it, so its incarnations are not judged.
-func (b *addressBook) learnMap(m *shard.Map) {
+// It reports whether another node is new, or has a new address.
+func (b *addressBook) learnMap(m *shard.Map) bool {
 	moved := false
 	b.mu.Lock()
 	for _, n := range m.Nodes() {
@@ -96,6 +96,24 @@ func (b *addressBook) learnMap(m *shard.Map) {
 	if moved {
 		b.changed()
 	}
+	return moved
+}
+
+// keepOnly drops the other nodes that a map lacks, and returns them. The map must be the newest known.
+func (b *addressBook) keepOnly(m *shard.Map) (dropped []shard.NodeID) {
+	b.mu.Lock()
+	for id := range b.members {
+		if _, ok := m.Node(id); !ok && id != b.self {
+			delete(b.members, id)
+			delete(b.entries, id)
+			dropped = append(dropped, id)
+		}
+	}
+	b.mu.Unlock()
+	if dropped != nil {
+		b.changed()
+	}
+	return dropped
 }
 
 // claimLocked keeps a start of this node that this process has not made.
@@ -146,6 +164,25 @@ func (b *addressBook) snapshot() map[shard.NodeID]identity.Location {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return maps.Clone(b.entries)
+}
+
+// followNodes makes the address book and the connections follow the nodes of the newest map.
+func (n *Node) followNodes(m *shard.Map) {
+	if n.book.learnMap(m) {
+		wake(n.nodeAdded)
+	}
+	for _, id := range n.book.keepOnly(m) {
+		n.transport.Disconnect(id)
+		n.cfg.Logger.Info("node was removed from the cluster", "peer", id)
+	}
+}
+
+// wake leaves a token in a channel with room for one. Whoever takes a token that is there already sees the change too.
+func wake(tokens chan<- struct{}) {
+	select {
+	case tokens <- struct{}{}:
+	default:
+	}
 }
 
 // keepBook is the goroutine that saves the address book, so that a restarted node finds its peers.

@@ -52,10 +52,10 @@ func (n *Node) handshake(target shard.NodeID) *ostrakapb.Handshake {
 }
 
 // discover is the goroutine that keeps the node and its peers able to find each other. It records the node's address in
-// the map, greets peers while one is not connected, and on the meta leader readmits those that lost their data.
+// the map, greets peers while one is not connected, and on the meta leader admits those that are blank.
 func (n *Node) discover() {
 	const interval = time.Second
-	for {
+	for !n.removed.Load() {
 		if m := n.membership.Load(); m != nil {
 			n.announce(m)
 			if !n.connectedToAll() {
@@ -63,24 +63,15 @@ func (n *Node) discover() {
 			}
 			n.reclaimIdentity()
 			n.readmitAll(m)
-		} else if len(n.cfg.Peers) > 0 && n.identity.Load().Phase == identity.Blank {
+		} else if n.identity.Load().Phase == identity.Blank {
 			n.seekCluster()
 		}
-		if !n.pause(interval + time.Duration(rand.Int64N(int64(interval/4)))) {
+		select {
+		case <-time.After(interval + time.Duration(rand.Int64N(int64(interval/4)))):
+		case <-n.nodeAdded:
+		case <-n.ctx.Done():
 			return
 		}
-	}
-}
-
-// pause sleeps, and returns false if the node was closed meanwhile.
-func (n *Node) pause(d time.Duration) bool {
-	over := time.NewTimer(d)
-	defer over.Stop()
-	select {
-	case <-over.C:
-		return true
-	case <-n.ctx.Done():
-		return false
 	}
 }
 
@@ -98,7 +89,7 @@ func (n *Node) connectedToAll() bool {
 func (n *Node) greetAll() {
 	known := n.book.snapshot()
 	targets := make(map[string]bool)
-	for _, p := range n.cfg.Peers {
+	for _, p := range n.seeds() {
 		targets[p] = true
 	}
 	for id, e := range known {
@@ -129,7 +120,10 @@ func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (
 	switch self := answer.GetSelf(); {
 	case self.GetClusterId() == "" && answer.GetPhase() == ostrakapb.NodePhase_NODE_PHASE_BLANK:
 		n.meetBlank(shard.NodeID(self.GetNodeId()), address)
+	case self.GetClusterId() == n.ClusterID() && answer.GetCallerRemoved():
+		n.leaveService()
 	case self.GetClusterId() == n.ClusterID():
+		n.meetStranger(self)
 		n.book.learn(shard.NodeID(self.GetNodeId()), self.GetAddress(), self.GetIncarnation())
 		for _, other := range answer.GetNodes() {
 			n.book.learn(shard.NodeID(other.GetId()), other.GetAddress(), other.GetIncarnation())
@@ -158,14 +152,14 @@ func (n *Node) withConn(address string, use func(*grpc.ClientConn) error) error 
 	return use(conn)
 }
 
-// announce makes sure that the meta group knows where this node listens.
+// announce makes sure that the meta group knows where this node listens, and its zone.
 func (n *Node) announce(part *membership) {
 	state := part.state()
 	if state == nil {
 		return
 	}
-	address := n.advertisedAddress()
-	if known, ok := state.Map.Node(n.NodeID()); ok && known.Address == address {
+	known, ok := state.Map.Node(n.NodeID())
+	if !ok || known.Address == n.advertisedAddress() && !changesZone(state, n.handshake("")) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, 2*time.Second)
@@ -176,12 +170,17 @@ func (n *Node) announce(part *membership) {
 	}
 }
 
-// recordAddress has the meta group's leader put a node's address into the map.
+// recordAddress has the meta group's leader put a node's address and zone into the map.
 func (n *Node) recordAddress(ctx context.Context, via route,
 	of *ostrakapb.Handshake) (*ostrakapb.AnnounceResponse, error) {
 	return onMetaLeader(ctx, n, via,
-		func(_ *membership, meta *raftfsm.Meta) (*ostrakapb.AnnounceResponse, error) {
+		func(part *membership, meta *raftfsm.Meta) (*ostrakapb.AnnounceResponse, error) {
 			epoch, err := meta.SetNode(ctx, shard.NodeID(of.GetNodeId()), of.GetAddress(), of.GetIncarnation())
+			if err == nil && changesZone(part.state(), of) {
+				_, err = meta.Update(ctx, func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
+					return s.WithZone(shard.NodeID(of.GetNodeId()), of.GetZone(), of.GetIncarnation())
+				})
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -190,4 +189,10 @@ func (n *Node) recordAddress(ctx context.Context, via route,
 		func(conn *grpc.ClientConn, _ shard.NodeID) (*ostrakapb.AnnounceResponse, error) {
 			return ostrakapb.NewRaftClient(conn).Announce(ctx, of)
 		})
+}
+
+// changesZone reports whether a node was started with another zone than the state has, and the state can record that.
+func changesZone(state *raftfsm.ClusterState, of *ostrakapb.Handshake) bool {
+	known, _ := state.Map.Node(shard.NodeID(of.GetNodeId()))
+	return of.GetZone() != "" && of.GetZone() != known.Zone && state.FormatLevel >= raftfsm.ChangeLevel
 }

@@ -75,7 +75,8 @@ func testConfig(t *testing.T, id string, d disks) Config {
 		ID: shard.NodeID(id), Listen: id + ":1", Logger: slog.New(slog.DiscardHandler),
 		Storage: storage.Config{Dir: "/data", FS: d.files, Memory: d.memory, SegmentBytes: 1 << 20},
 		Host:    raftfsm.Config{Timing: raftfsm.Timing{Election: 200 * time.Millisecond}},
-		Fatal:   func(err error) { t.Error(err) }, OnJoin: func(*shard.Map) {}, OnReadiness: func(bool, string) {},
+		Fatal:   func(err error) { t.Error(err) }, OnResize: func(*shard.Map) {}, OnRemoved: func() {},
+		OnReadiness: func(bool, string) {},
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -50,13 +52,13 @@ func (s *membersService) Rejoin(ctx context.Context, req *ostrakapb.RejoinReques
 	return &ostrakapb.RejoinResponse{}, nil
 }
 
-// ClusterState implements ostrakapb.MembersServer.
+// ClusterState implements ostrakapb.MembersServer. It also answers a removed node, which learns of its removal so.
 func (s *membersService) ClusterState(_ context.Context,
 	req *ostrakapb.ClusterStateRequest) (*ostrakapb.ClusterStateResponse, error) {
-	part, err := s.checkPeer(req.GetFrom())
-	if err != nil {
+	if _, err := s.checkPeer(req.GetFrom()); err != nil && !s.node.wasRemoved(req.GetFrom()) {
 		return nil, err
 	}
+	part := s.node.membership.Load()
 	answer := &ostrakapb.ClusterStateResponse{MetaLeader: string(part.metaLeader())}
 	if state := part.state(); state != nil && uint64(state.Map.Epoch()) > req.GetKnownEpoch() {
 		answer.State = identity.PlanOf(state, s.node.identity.Load().Plan())
@@ -167,16 +169,25 @@ func (n *Node) checkLost(ctx context.Context, part *membership, from shard.NodeI
 	return nil
 }
 
-// leaderOn asks the leader of a group about a replica. It returns nil if it finds no leader.
+// leaderOn asks the leader of a group about a replica. It returns nil if it finds no leader. All members are asked at
+// once, so that one that does not answer costs no time.
 func (n *Node) leaderOn(ctx context.Context, state *raftfsm.ClusterState, group shard.ID,
 	id shard.ReplicaID) *ostrakapb.MembershipResponse {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var found atomic.Pointer[ostrakapb.MembershipResponse]
+	var asking sync.WaitGroup
 	members, _ := state.Members(group)
 	for _, m := range members {
-		if answer, err := n.membershipOf(ctx, m.Node, group, id); err == nil && answer.GetLeads() {
-			return answer
-		}
+		asking.Go(func() {
+			if answer, err := n.membershipOf(ctx, m.Node, group, id); err == nil && answer.GetLeads() {
+				found.Store(answer)
+				cancel()
+			}
+		})
 	}
-	return nil
+	asking.Wait()
+	return found.Load()
 }
 
 // report tells the meta group's leader what became of a replica.
@@ -224,27 +235,6 @@ func (n *Node) membershipOf(ctx context.Context, at shard.NodeID, group shard.ID
 		return nil, err
 	}
 	return client.Membership(asked, n.standingRequest(at, group, id))
-}
-
-// clusterStateOf asks another node for the cluster's state; nil: it knows nothing newer.
-func (n *Node) clusterStateOf(id shard.NodeID, known uint64) (*raftfsm.ClusterState, error) {
-	client, err := n.members(id)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
-	defer cancel()
-	answer, err := client.ClusterState(ctx, &ostrakapb.ClusterStateRequest{From: n.handshake(id), KnownEpoch: known})
-	if err != nil || answer.GetState() == nil {
-		return nil, err
-	}
-	if got := answer.GetState().GetClusterId(); got != n.ClusterID() {
-		return nil, fmt.Errorf("%w: %q", transport.ErrWrongCluster, got)
-	}
-	if err := checkPlan(answer.GetState(), n.NodeID()); err != nil {
-		return nil, err
-	}
-	return identity.StateOf(answer.GetState())
 }
 
 // clusterView implements raftfsm.Cluster: it tells the leaders on this node about the rest of the cluster.

@@ -42,6 +42,8 @@ type membership struct {
 	// newest is the newest cluster state seen here, or nil. It comes from peers while the node's own meta replica is
 	// missing or behind.
 	newest atomic.Pointer[raftfsm.ClusterState]
+	// size was last given to OnResize; nil: none was. Only join, and then keepReplicas, use it.
+	size *nodeSize
 
 	mu sync.Mutex
 	// lost are the replicas that must not run again, with the reason.
@@ -64,6 +66,7 @@ func (n *Node) openMembership(plan *ostrakapb.BootstrapPlan) (*membership, error
 	joined := &membership{clusterID: plan.GetClusterId(), planned: m, plannedLevel: plan.GetFormatLevel(),
 		storage: disks,
 		lost:    make(map[shard.ID]lostReplica)}
+	joined.learn(n.identity.Load().State())
 	host := n.cfg.Host
 	host.Node, host.Logger, host.Fatal = n.cfg.ID, n.cfg.Logger, n.cfg.Fatal
 	host.Storage, host.Transport, host.FormatLevel = disks, n.transport, joined.formatLevel
@@ -124,8 +127,13 @@ func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 	if err != nil {
 		return err
 	}
-	n.book.learnMap(part.planned)
-	n.cfg.OnJoin(part.planned)
+	if n.removed.Load() { // it only tells of its removal, and of the last map that it knew
+		n.closed = true
+		n.membership.Store(part)
+		return nil
+	}
+	n.book.learnMap(part.newestMap())
+	n.reportSize(part, part.newestMap())
 	if err := n.startReplicas(part, plan); err != nil {
 		return errors.Join(err, part.close())
 	}
@@ -142,15 +150,12 @@ func (n *Node) join(plan *ostrakapb.BootstrapPlan) error {
 
 // startReplicas makes the node's membership durable, and then starts every replica.
 func (n *Node) startReplicas(part *membership, plan *ostrakapb.BootstrapPlan) error {
-	if _, err := metaReplicaOf(plan, n.NodeID()); err != nil {
-		return err
-	}
 	if n.Adopting() {
 		if err := n.becomeMember(part, plan); err != nil {
 			return err
 		}
 	}
-	held := n.identity.Load().Holdings(part.planned)
+	held := n.holdings(part)
 	if meta, ok := held[shard.MetaGroup]; ok { // first: it knows the map that the others go by
 		if err := n.startReplica(part, shard.MetaGroup, meta); err != nil {
 			return err
@@ -200,6 +205,11 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 		part.setLost(group, &lostReplica{id: held.ID, why: fmt.Errorf("%w: %s", errDiverged, held.Fenced)})
 		return nil
 	}
+	if held.Founding {
+		if err := n.found(part, group, held); err != nil {
+			return err
+		}
+	}
 	switch {
 	case group == shard.MetaGroup && held.Joining:
 		_, err = part.host.StartMetaJoiner(held.ID, settled)
@@ -209,8 +219,12 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 			_, err = part.host.StartMeta(held.ID, seed)
 		}
 	default:
-		described, _ := part.newestMap().Shard(group)
-		spec := raftfsm.GroupSpec{Shard: group, Replica: held.ID, Ranges: described.Ranges}
+		spec := raftfsm.GroupSpec{Shard: group, Replica: held.ID}
+		// Only a voter of the plan can be the first leader of a shard that begins with slots.
+		if planned, _ := part.planned.ReplicaOn(group, n.NodeID()); planned.ID == held.ID && planned.Voter {
+			described, _ := part.planned.Shard(group)
+			spec.Ranges = described.Ranges
+		}
 		if held.Joining {
 			_, err = part.host.StartJoiner(spec, settled)
 		} else {
@@ -225,6 +239,18 @@ func (n *Node) startReplica(part *membership, group shard.ID, held identity.Repl
 	}
 	part.setLost(group, nil)
 	return err
+}
+
+// found writes the first configuration of a new shard, whose only member is this replica. Founding is cleared before
+// the replica first runs, so this is repeated only while no vote or entry can be forgotten by it.
+func (n *Node) found(part *membership, group shard.ID, held identity.Replica) error {
+	founder := raftfsm.Member{Node: n.NodeID(), Replica: held.ID, Voter: true}
+	err := part.host.Bootstrap(group, held.ID, []raftfsm.Member{founder})
+	if err != nil && !raftfsm.MustBeReplaced(err) { // which the start finds too
+		return err
+	}
+	held.Founding = false
+	return n.identity.Update(func(id *identity.Record) error { id.Hold(group, held); return nil })
 }
 
 // becomeMember is the step after which this node never writes a first configuration again, because a replica without

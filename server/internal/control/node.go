@@ -3,8 +3,8 @@
 // It owns the node's identity, its transport and the host of its replicas, serves what nodes call on each other, and
 // carries out the operations that change the cluster. It knows nothing of keys, clients or listeners.
 //
-//	blank ──pass 1──► adopting ──pass 2──► member ──► draining
-//	  └──────────────── rejoin ───────────────┘
+//	blank ──pass 1──► adopting ──pass 2──► member ──► removed
+//	  └──────────── added, or rejoin ─────────┘
 //
 // A blank node belongs to no cluster. An adopting node has the bootstrap plan and its replicas' first configurations on
 // disk; it runs no Raft, even after a restart, so an interrupted bootstrap can be repeated. Membership is durable
@@ -12,7 +12,7 @@
 // must not vote under its old ID.
 //
 // A Node has up to four goroutines, which Close joins: keepBook saves addresses, discover finds peers, followMeta
-// reports readiness, and keepReplicas replaces replicas. forward.go is the one way to the meta group's leader.
+// reports readiness, and keepReplicas starts and wipes replicas. forward.go is the one way to the meta leader.
 //
 // Start reading at node.go, then bootstrap.go.
 package control
@@ -54,8 +54,11 @@ type Config struct {
 	Logger *slog.Logger
 	Fatal  func(error)
 
-	// OnJoin is called with the cluster's map before the node's replicas start.
-	OnJoin func(*shard.Map)
+	// OnResize is called with the cluster's map before the node's replicas start, and whenever the number of its
+	// replicas or peers has changed.
+	OnResize func(*shard.Map)
+	// OnRemoved is called once the node knows that it was removed from its cluster. It must not block.
+	OnRemoved func()
 	// OnReadiness is told whether the node should get traffic, and what is wrong. It must not block.
 	OnReadiness func(ready bool, problem string)
 }
@@ -69,6 +72,10 @@ type Node struct {
 	book      *addressBook
 	// bookChanged holds a token while the address book has unsaved changes.
 	bookChanged chan struct{}
+	// nodeAdded holds a token when the map has a node or an address that discover has not greeted.
+	nodeAdded chan struct{}
+	// stranger is the last node of this cluster that was met and is not in the address book; nil: none.
+	stranger atomic.Pointer[ostrakapb.Handshake]
 	// configured is Advertise, or else Listen with the port that was bound.
 	configured string
 	// bound is the IP and port that the node listens on; empty before Listening.
@@ -84,8 +91,9 @@ type Node struct {
 	// blanks are members of the cluster that were found without their data.
 	blanks blankNodes
 	// duplicate is the address of another process that the cluster takes for this node; nil: there is none.
-	duplicate    atomic.Pointer[string]
-	duplicateLog rate.Sometimes
+	duplicate atomic.Pointer[string]
+	// These limit messages that would be repeated at every attempt.
+	duplicateLog, joinLog, delayLog rate.Sometimes
 
 	// reporting is held while readiness is reported, so that "ready" can't overtake "shutting down".
 	reporting sync.Mutex
@@ -101,10 +109,14 @@ type Node struct {
 	background sync.WaitGroup
 }
 
+// logInterval is the least time between repetitions of a message.
+const logInterval = 10 * time.Second
+
 // New opens nothing.
 func New(cfg Config) *Node {
 	return &Node{cfg: cfg, configured: cmp.Or(cfg.Advertise, cfg.Listen), bookChanged: make(chan struct{}, 1),
-		duplicateLog: rate.Sometimes{Interval: 10 * time.Second}}
+		nodeAdded: make(chan struct{}, 1), duplicateLog: rate.Sometimes{Interval: logInterval},
+		joinLog: rate.Sometimes{Interval: logInterval}, delayLog: rate.Sometimes{Interval: logInterval}}
 }
 
 // Open loads node.json and counts this start. If it succeeds, Close must be called.
@@ -123,12 +135,7 @@ func (n *Node) Open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.book = newAddressBook(n.NodeID(), n.identity.Load().Book, func() {
-		select {
-		case n.bookChanged <- struct{}{}:
-		default: // whoever takes the token that is there sees this change too
-		}
-	})
+	n.book = newAddressBook(n.NodeID(), n.identity.Load().Book, func() { wake(n.bookChanged) })
 	n.ctx, n.cancel = context.WithCancel(context.WithoutCancel(ctx)) // the node drains after ctx has ended
 	n.background.Go(n.keepBook)
 	return nil
@@ -202,12 +209,18 @@ func (n *Node) resume() error {
 	n.reportReadiness(false, reqerr.NoMap(n).Error())
 	switch id.Phase {
 	case identity.Blank:
+		if len(n.cfg.Join) > 0 {
+			n.cfg.Logger.Info("asking to join a cluster", "at", n.cfg.Join, "address", n.advertisedAddress())
+			return nil
+		}
 		n.cfg.Logger.Info(reqerr.ErrNotBootstrapped.Error(),
 			"id", n.cfg.ID, "address", n.advertisedAddress())
 		return nil
 	case identity.Adopting:
 		n.cfg.Logger.Warn(reqerr.ErrBootstrapUnfinished.Error(), "cluster", id.ClusterID)
 		return n.meetPlanned(id.Plan())
+	case identity.Removed:
+		n.refuseService()
 	}
 	return n.join(id.Plan())
 }

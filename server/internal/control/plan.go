@@ -84,7 +84,9 @@ func choosePlan(req *ostrakapb.BootstrapRequest,
 	}
 	switch {
 	case plan == nil:
-		plan, err = NewPlan(req, fixed)
+		if plan, err = NewPlan(withOwnZones(req, found), fixed); err == nil {
+			plan.Request = req // by which a repeated request is recognized
+		}
 		return plan, false, err
 	case len(members) > 0 && len(blank) > 0:
 		return nil, false, fmt.Errorf("%w: cluster %s runs on %s, but %s is blank: its data is gone, "+
@@ -94,8 +96,32 @@ func choosePlan(req *ostrakapb.BootstrapRequest,
 	return plan, len(members) == len(found), nil
 }
 
+// withOwnZones returns a request in which the nodes that were started with a zone have that one.
+func withOwnZones(req *ostrakapb.BootstrapRequest, found []*ostrakapb.HelloResponse) *ostrakapb.BootstrapRequest {
+	zones := make(map[string]string)
+	for _, answer := range found {
+		zones[answer.GetSelf().GetNodeId()] = answer.GetSelf().GetZone()
+	}
+	req = proto.CloneOf(req)
+	for _, spec := range req.GetNodes() {
+		spec.Zone = cmp.Or(zones[spec.GetId()], spec.GetZone())
+	}
+	return req
+}
+
 // checkPlan validates a plan from the network, which is trusted once it is adopted. Errors: ErrBootstrapRequest.
 func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
+	if err := checkState(plan); err != nil {
+		return err
+	}
+	if _, err := metaReplicaOf(plan, self); err != nil {
+		return fmt.Errorf("%w: %w", ErrBootstrapRequest, err)
+	}
+	return nil
+}
+
+// checkState is checkPlan for a plan that need not name this node.
+func checkState(plan *ostrakapb.BootstrapPlan) error {
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf("%w: the plan %s", ErrBootstrapRequest, fmt.Sprintf(format, args...))
 	}
@@ -122,12 +148,14 @@ func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 			return refuse("has an invalid address: %v", err)
 		}
 	}
-	if n := len(m.Shards()); n > shardsMax {
+	// A running cluster may exceed the limits: by retired shards, and by replicas that are being moved.
+	running := len(plan.GetState()) > 0
+	if n := len(m.Shards()); n > shardsMax && !running {
 		return refuse("has %d shards, the limit is %d", n, shardsMax)
 	}
 	replicas := make(map[shard.ReplicaID]bool)
 	for _, s := range m.Shards() {
-		if len(s.Replicas) > replicasMax {
+		if len(s.Replicas) > replicasMax && !running {
 			return refuse("has %d replicas of shard %d, the limit is %d", len(s.Replicas), s.ID, replicasMax)
 		}
 		for _, r := range s.Replicas {
@@ -142,8 +170,8 @@ func checkPlan(plan *ostrakapb.BootstrapPlan, self shard.NodeID) error {
 			return refuse("has replica %d, which is not below the next ID %d", id, plan.GetNextReplicaId())
 		}
 	}
-	if _, err := metaReplicaOf(plan, self); err != nil {
-		return fmt.Errorf("%w: %w", ErrBootstrapRequest, err)
+	if state, err := identity.StateOf(plan); err != nil || state.ClusterID != plan.GetClusterId() {
+		return refuse("has a state that is invalid, or of another cluster")
 	}
 	return nil
 }

@@ -40,7 +40,13 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 	case "":
 		s.node.meetBlank(shard.NodeID(from.GetNodeId()), from.GetAddress())
 	case s.node.ClusterID():
+		if s.node.wasRemoved(from) {
+			answer := s.node.helloAnswer()
+			answer.CallerRemoved = true
+			return answer, nil
+		}
 		s.node.noteDuplicate(from)
+		s.node.meetStranger(from)
 		s.node.book.learn(shard.NodeID(from.GetNodeId()), from.GetAddress(), from.GetIncarnation())
 	}
 	return s.node.helloAnswer(), nil
@@ -89,6 +95,9 @@ func (s *raftService) Announce(ctx context.Context, from *ostrakapb.Handshake) (
 // checkAnnounced validates an address for the map as strictly as the address book does.
 func (n *Node) checkAnnounced(from *ostrakapb.Handshake) error {
 	if err := identity.CheckReachable("address", from.GetAddress()); err != nil {
+		return err
+	}
+	if err := identity.CheckZone(from.GetZone()); err != nil {
 		return err
 	}
 	id := shard.NodeID(from.GetNodeId())

@@ -3,6 +3,8 @@ package control
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,10 +24,14 @@ type quorumWatch struct {
 	grace time.Duration
 	// led is when each group was last seen with a leader.
 	led map[shard.ID]time.Time
+	// started means that the node has been ready.
+	started bool
 }
 
+// lost reports whether a group has been without a leader for too long. One that never had a leader here has no grace
+// while the node starts.
 func (w *quorumWatch) lost(group shard.ID, leader shard.NodeID, now time.Time) bool {
-	if leader != "" {
+	if _, ever := w.led[group]; leader != "" || !ever && w.started {
 		w.led[group] = now
 	}
 	led, ever := w.led[group]
@@ -34,8 +40,12 @@ func (w *quorumWatch) lost(group shard.ID, leader shard.NodeID, now time.Time) b
 
 // check reports whether the node reaches a majority, and describes what lacks one. A single shard without a quorum
 // does not count against a node that holds others: all survivors of an outage could leave the load balancer at once.
-func (w *quorumWatch) check(m *membership) (ok bool, problem string) {
-	now, groups := time.Now(), m.host.Groups()
+func (w *quorumWatch) check(m *membership, groups []*raftfsm.Group) (ok bool, problem string) {
+	now := time.Now()
+	maps.DeleteFunc(w.led, func(group shard.ID, _ time.Time) bool {
+		return group != shard.MetaGroup &&
+			!slices.ContainsFunc(groups, func(g *raftfsm.Group) bool { return g.Shard() == group })
+	})
 	var lost []string
 	for _, g := range groups {
 		if w.lost(g.Shard(), g.Leader(), now) {
@@ -58,9 +68,9 @@ const leadersWait = 10 * time.Second
 // caughtUp reports whether each replica here leads, or has applied all that its leader had when it was asked.
 // Otherwise a rolling restart would stop the next node too early, and writes would wait for this one to catch up.
 // With leaderless, replicas without a leader don't count.
-func (m *membership) caughtUp(ctx context.Context, self shard.NodeID, leaderless bool) bool {
+func caughtUp(ctx context.Context, groups []*raftfsm.Group, self shard.NodeID, leaderless bool) bool {
 	all := true
-	for _, g := range m.host.Groups() {
+	for _, g := range groups {
 		switch g.Leader() {
 		case "":
 			all = all && leaderless
@@ -79,13 +89,34 @@ func (m *membership) caughtUp(ctx context.Context, self shard.NodeID, leaderless
 	return all
 }
 
-// whole reports whether this node holds all replicas that the cluster's state assigns to it, undamaged and voting. A
-// shard that lacks one can't lose another, so a rolling restart has to wait until it is replaced.
-func (m *membership) whole(state *raftfsm.ClusterState, self shard.NodeID) bool {
-	for _, group := range state.GroupsOn(self) {
-		want, _ := state.MemberOn(group, self)
-		st := m.host.Standing(group, want.Replica)
-		votes := group != shard.MetaGroup || len(state.Map.Nodes()) <= raftfsm.MetaVotersMax
+// serving returns the node's shard replicas that count for its readiness: not those that were added and have no vote
+// yet, nor those that are on their way out. state may be nil.
+func (n *Node) serving(part *membership, state *raftfsm.ClusterState) []*raftfsm.Group {
+	if state == nil {
+		return part.host.Groups()
+	}
+	held := n.holdings(part)
+	return slices.DeleteFunc(slices.Clone(part.host.Groups()), func(g *raftfsm.Group) bool {
+		want, named := state.MemberOn(g.Shard(), n.NodeID())
+		return !named || held[g.Shard()].Added && !want.Voter
+	})
+}
+
+// whole reports whether this node's replicas are undamaged and voting. A group that lacks one can't lose another, so a
+// rolling restart has to wait until it is replaced. A replica that is added to a group is not lacking.
+//
+// The meta replica needs a vote only in a cluster that has room for it, and only until the node was first ready with it:
+// one that is promoted later, in place of a node that left, is an addition too.
+func (n *Node) whole(part *membership, state *raftfsm.ClusterState, readyMeta shard.ReplicaID) bool {
+	holdings := n.holdings(part)
+	for _, group := range state.GroupsOn(n.NodeID()) {
+		want, _ := state.MemberOn(group, n.NodeID())
+		held, isHeld := holdings[group]
+		if _, lost := part.lostReplica(group); !isHeld || held.Added && held.ID == want.Replica && !lost {
+			continue
+		}
+		st := part.host.Standing(group, want.Replica)
+		votes := group != shard.MetaGroup || len(state.Meta) <= raftfsm.MetaVotersMax && want.Replica != readyMeta
 		if !st.Running || st.Joining || votes && !st.Voter {
 			return false
 		}
@@ -97,22 +128,27 @@ func (m *membership) whole(state *raftfsm.ClusterState, self shard.NodeID) bool 
 func (n *Node) followMeta(part *membership) {
 	const startingInterval = 10 * time.Millisecond
 	quorum := quorumWatch{grace: leaderlessElections * n.cfg.Host.Timing.Election, led: make(map[shard.ID]time.Time)}
-	began, caughtUp, logged := time.Now(), false, ""
-	for {
-		var changed <-chan struct{}
-		if meta := part.host.Meta(); meta != nil {
-			changed = meta.Changed() // before state, so that no change is missed
-		}
+	began, current, logged := time.Now(), false, ""
+	var readyMeta shard.ReplicaID
+	for !n.removed.Load() {
+		changed, state := part.changed(), part.state()
 		starting := time.Since(began) <= leadersWait
-		ready, problem := quorum.check(part)
-		if state := part.state(); state != nil {
-			n.book.learnMap(state.Map)
-			caughtUp = caughtUp || part.caughtUp(n.ctx, n.NodeID(), !starting)
-			ready = ready && caughtUp && part.whole(state, n.NodeID())
+		groups := n.serving(part, state)
+		ready, problem := quorum.check(part, groups)
+		if state != nil {
+			n.followNodes(state.Map)
+			current = current || caughtUp(n.ctx, groups, n.NodeID(), !starting)
+			ready = ready && current && n.whole(part, state, readyMeta)
+			switch meta, ok := state.MemberOn(shard.MetaGroup, n.NodeID()); {
+			case !ok:
+				ready, problem = false, "this node is leaving its cluster"
+			case ready:
+				readyMeta, quorum.started = meta.Replica, true
+			}
 		} else {
 			ready = false
 		}
-		if problem != logged && (caughtUp || !starting) && !n.draining.Load() {
+		if problem != logged && (current || !starting) && !n.draining.Load() {
 			if logged = problem; problem != "" {
 				n.cfg.Logger.Warn(problem)
 			} else {
@@ -148,6 +184,8 @@ func (n *Node) reportReadiness(ready bool, problem string) {
 	n.reporting.Lock()
 	defer n.reporting.Unlock()
 	switch {
+	case n.removed.Load():
+		ready, problem = false, reqerr.ErrRemoved.Error()
 	case n.draining.Load():
 		ready, problem = false, reqerr.ErrDraining.Error()
 	case n.superseded.Load():

@@ -28,6 +28,8 @@ import (
 //	  │
 //	  └─ its replicas start empty; each group's leader removes the old one, adds the new one and promotes it
 //
+// A node that was just added is blank too, and is admitted in the same way.
+//
 // The generation is the upper half of the incarnation (shard.Life). If the old data directory turns up again, peers
 // refuse its process, and its replicas are in no group.
 
@@ -143,7 +145,7 @@ func (n *Node) readmitAll(part *membership) {
 		}
 		ctx, cancel := context.WithTimeout(n.ctx, 5*time.Second)
 		if err := n.readmit(ctx, part, meta, id, address); err != nil && n.ctx.Err() == nil {
-			n.cfg.Logger.Warn("cannot readmit a node that lost its data yet", "peer", id, "address", address, "error",
+			n.cfg.Logger.Warn("cannot admit a blank node yet", "peer", id, "address", address, "error",
 				err)
 		}
 		cancel()
@@ -196,9 +198,9 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 	case answer.GetPhase() != ostrakapb.NodePhase_NODE_PHASE_BLANK:
 		return nil
 	}
-	known, ok := part.state().Map.Node(id)
-	if !ok {
-		return transport.ErrStranger
+	known, _ := part.state().Map.Node(id)
+	if _, ok := part.state().MemberOn(shard.MetaGroup, id); !ok {
+		return nil // it is being removed
 	}
 	if err := n.checkAllSpare(ctx, part.state(), id); err != nil {
 		return err
@@ -214,7 +216,7 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 	}
 	n.book.learnMap(state.Map)
 	readmitted, _ := state.Map.Node(id)
-	n.cfg.Logger.Info("readmitting a node that lost its data, with new replicas", "peer", id, "address", address,
+	n.cfg.Logger.Info("admitting a blank node, with new replicas", "peer", id, "address", address,
 		"generation", shard.Life(readmitted.Incarnation))
 	req := &ostrakapb.RejoinRequest{From: n.handshake(id), Plan: identity.PlanOf(state, n.identity.Load().Plan()),
 		Incarnation: readmitted.Incarnation}
@@ -297,51 +299,13 @@ func (n *Node) rejoin(ctx context.Context, req *ostrakapb.RejoinRequest) error {
 		return err
 	}
 	n.book.setSelf(n.advertisedAddress(), n.Incarnation())
-	n.cfg.Logger.Info("rejoined the cluster; replicas start empty and catch up", "cluster", plan.GetClusterId(),
+	n.cfg.Logger.Info("joined the cluster; replicas start empty and catch up", "cluster", plan.GetClusterId(),
 		"incarnation", n.Incarnation())
 	if err = n.join(n.identity.Load().Plan()); err != nil && !n.closed {
-		n.cfg.Fatal(fmt.Errorf("rejoined the cluster, but cannot start: %w",
+		n.cfg.Fatal(fmt.Errorf("joined the cluster, but cannot start: %w",
 			err)) // as at a start: nobody would try again
 	}
 	return err
-}
-
-// seekCluster has a blank node greet its --peers and the nodes that they know, all at once: one of them may lead a
-// cluster that it was a member of.
-func (n *Node) seekCluster() {
-	const targetsMax = 64
-	var (
-		mu       sync.Mutex
-		greeted  = map[string]bool{n.advertisedAddress(): true}
-		greeting sync.WaitGroup
-		greet    func(address string)
-	)
-	greet = func(address string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if greeted[address] || len(greeted) > targetsMax {
-			return
-		}
-		greeted[address] = true
-		greeting.Go(func() {
-			ctx, cancel := context.WithTimeout(n.ctx, 2*time.Second)
-			defer cancel()
-			answer, err := n.hello(ctx, address, "")
-			if err != nil {
-				n.cfg.Logger.Debug("peer did not answer", "address", address, "error", err)
-				return
-			}
-			for _, other := range answer.GetNodes() {
-				if identity.CheckReachable("address", other.GetAddress()) == nil {
-					greet(other.GetAddress())
-				}
-			}
-		})
-	}
-	for _, peer := range n.cfg.Peers {
-		greet(peer)
-	}
-	greeting.Wait()
 }
 
 // outlived implements transport's Outlived.
@@ -359,7 +323,7 @@ func (n *Node) learnOfSelf(self *ostrakapb.MapNode) {
 	if shard.NodeID(self.GetId()) != n.NodeID() || shard.Life(self.GetIncarnation()) <= shard.Life(n.Incarnation()) {
 		return
 	}
-	if !n.superseded.Swap(true) {
+	if !n.removed.Load() && !n.superseded.Swap(true) {
 		n.reportReadiness(false, "")
 		n.cfg.Logger.Error("this node was replaced, and its data directory is out of date: "+
 			"stop the node, remove the directory, and start it again",

@@ -371,8 +371,8 @@ func TestMembersAreNotWiped(t *testing.T) {
 		for _, n := range nodes {
 			part := n.node.membership.Load()
 			held, _ := part.state().MemberOn(1, n.node.NodeID())
-			if err := n.node.swapReplica(t.Context(), part, part.state(), 1, held.Replica,
-				part.state().NextReplica); !errors.Is(err, errStillMember) {
+			err := n.node.wipeReplica(t.Context(), part, part.state(), 1, held.Replica)
+			if !errors.Is(err, errStillMember) {
 				t.Errorf("%s: %v", n.node.NodeID(), err)
 			}
 			soon(t, "all vote again", func() bool { return allVote(nodes) })

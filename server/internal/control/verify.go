@@ -202,7 +202,7 @@ var errDiverged = errors.New("the replica's data differs from its peers'")
 func (n *Node) fence(part *membership, group shard.ID, id shard.ReplicaID, why string) error {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()
-	held, ok := n.identity.Load().Holdings(part.planned)[group]
+	held, ok := n.holdings(part)[group]
 	if !ok || held.ID != id {
 		return fmt.Errorf("%w: %w: replica %d of shard %d", raftfsm.ErrBadMeta, raftfsm.ErrStaleReplica, id, group)
 	}
@@ -215,9 +215,7 @@ func (n *Node) fence(part *membership, group shard.ID, id shard.ReplicaID, why s
 	}
 	n.cfg.Logger.Error("replica differs from its peers; stopping it until it is replaced", "shard", group, "replica",
 		id, "why", why)
-	if err := part.host.Drop(group); err != nil {
-		n.cfg.Logger.Warn("stopping a replica that differs", "shard", group, "error", err)
-	}
+	n.stopReplica(part, group)
 	part.setLost(group, &lostReplica{id: id, why: fmt.Errorf("%w: %s", errDiverged, why)})
 	return nil
 }

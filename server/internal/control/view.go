@@ -2,6 +2,7 @@ package control
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -116,8 +117,12 @@ func (n *Node) Address(id shard.NodeID) (string, bool) { return n.book.address(i
 // PeerConn returns the connection shared with the raft streams to a node.
 func (n *Node) PeerConn(id shard.NodeID) (*grpc.ClientConn, error) { return n.transport.Conn(id) }
 
-// PeerStats counts the traffic with each peer.
-func (n *Node) PeerStats() map[shard.NodeID]transport.PeerStats { return n.transport.Stats() }
+// PeerStats counts the traffic with each peer that is a member.
+func (n *Node) PeerStats() map[shard.NodeID]transport.PeerStats {
+	stats := n.transport.Stats()
+	maps.DeleteFunc(stats, func(id shard.NodeID, _ transport.PeerStats) bool { return !n.book.isMember(id) })
+	return stats
+}
 
 // ReplicaStatuses describes the node's replicas, lost ones too, ordered by group. Each costs a look at the disk.
 func (n *Node) ReplicaStatuses() []raftfsm.Status {

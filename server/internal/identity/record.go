@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -36,6 +38,7 @@ const (
 	Blank    Phase = "blank"
 	Adopting Phase = "adopting"
 	Member   Phase = "member"
+	Removed  Phase = "removed"
 )
 
 // Proto is the phase as other nodes are told it.
@@ -47,6 +50,8 @@ func (p Phase) Proto() ostrakapb.NodePhase {
 		return ostrakapb.NodePhase_NODE_PHASE_ADOPTING
 	case Member:
 		return ostrakapb.NodePhase_NODE_PHASE_MEMBER
+	case Removed:
+		return ostrakapb.NodePhase_NODE_PHASE_REMOVED
 	}
 	return ostrakapb.NodePhase_NODE_PHASE_UNSPECIFIED
 }
@@ -64,7 +69,10 @@ type Record struct {
 	ClusterID      string `json:"cluster_id,omitempty"`
 	// PlanJSON is the bootstrap plan as adopted, a BootstrapPlan in protobuf's JSON form. Set unless blank.
 	PlanJSON json.RawMessage `json:"plan,omitempty"`
-	// Replicas are the replicas that the node holds, by group, where they are not those of the plan any more.
+	// EncodedState is the newest cluster state that the node has acted on, from format level 4 on. It overrides the plan.
+	EncodedState []byte `json:"state,omitempty"`
+	// Replicas are the replicas that the node holds, by group, where they are not those of the plan any more. ID 0 means
+	// that the plan's replica was dropped.
 	Replicas map[shard.ID]Replica `json:"replicas,omitempty"`
 	// Book is where the cluster's nodes were last known to listen.
 	Book map[shard.NodeID]Location `json:"addresses,omitempty"`
@@ -73,6 +81,8 @@ type Record struct {
 
 	// plan is PlanJSON, decoded; nil for a blank node. Nobody changes it.
 	plan *ostrakapb.BootstrapPlan
+	// state is EncodedState, decoded, or else the plan's state; nil if there is neither.
+	state *raftfsm.ClusterState
 }
 
 // Replica is a replica that belongs on this node.
@@ -81,6 +91,11 @@ type Replica struct {
 	// Joining means that the replica is new and may start without data. Once this is cleared, an empty replica has lost
 	// its data and never starts again: see raftfsm.Host.StartJoiner.
 	Joining bool `json:"joining,omitempty"`
+	// Added means that the replica was added to its group, and does not stand in for one that was lost.
+	Added bool `json:"added,omitempty"`
+	// Founding means that the replica is the first of a new shard, and may still lack its first configuration. It has
+	// never run.
+	Founding bool `json:"founding,omitempty"`
 	// Fenced, if not empty, says how the replica differs from its peers. It must not start again.
 	Fenced string `json:"fenced,omitempty"`
 }
@@ -149,7 +164,7 @@ func Read(files disk.FS, dir string) (*Record, error) {
 	switch {
 	case id.Format != format:
 		return nil, fmt.Errorf("%w: %s: format %d, this build reads up to %d", ErrDamaged, path, id.Format, format)
-	case id.Phase != Blank && id.Phase != Adopting && id.Phase != Member:
+	case !slices.Contains([]Phase{Blank, Adopting, Member, Removed}, id.Phase):
 		return nil, fmt.Errorf("%w: %s: unknown phase %q", ErrDamaged, path, id.Phase)
 	case id.Phase != Blank && (len(id.PlanJSON) == 0 || id.ClusterID == ""):
 		return nil, fmt.Errorf("%w: %s: phase %q without a plan", ErrDamaged, path, id.Phase)
@@ -218,8 +233,27 @@ func (id *Record) Adopt(plan *ostrakapb.BootstrapPlan) error {
 	return id.decodePlan()
 }
 
+// State returns the newest cluster state that the node has recorded; nil below format level 4, and before the first.
+func (id *Record) State() *raftfsm.ClusterState { return id.state }
+
+// Remember records a cluster state, which may be nil, unless it is below format level 4 or a newer one is recorded.
+func (id *Record) Remember(state *raftfsm.ClusterState) {
+	if state != nil && state.FormatLevel >= raftfsm.ChangeLevel &&
+		(id.state == nil || id.state.Map.Epoch() < state.Map.Epoch()) {
+		id.state, id.EncodedState = state, raftfsm.EncodeState(state)
+	}
+}
+
 // Holdings are the replicas that belong on this node, by group. m is the plan's map.
 func (id *Record) Holdings(m *shard.Map) map[shard.ID]Replica {
+	all := id.planned(m)
+	maps.Copy(all, id.Replicas)
+	maps.DeleteFunc(all, func(_ shard.ID, r Replica) bool { return r.ID == 0 })
+	return all
+}
+
+// planned are the replicas that the plan, whose map is m, gives this node.
+func (id *Record) planned(m *shard.Map) map[shard.ID]Replica {
 	all := make(map[shard.ID]Replica)
 	for _, meta := range MembersOf(id.plan.GetMeta()) {
 		if meta.Node == id.Node {
@@ -231,13 +265,12 @@ func (id *Record) Holdings(m *shard.Map) map[shard.ID]Replica {
 			all[s.ID] = Replica{ID: r.ID}
 		}
 	}
-	maps.Copy(all, id.Replicas)
 	return all
 }
 
 // Voting returns the replicas that may have voted, by group; none before the node is a member. m is the plan's map.
 func (id *Record) Voting(m *shard.Map) map[shard.ID]shard.ReplicaID {
-	if id.Phase != Member {
+	if id.Phase == Blank || id.Phase == Adopting {
 		return nil
 	}
 	all := make(map[shard.ID]shard.ReplicaID)
@@ -257,6 +290,14 @@ func (id *Record) Hold(group shard.ID, held Replica) {
 	id.Replicas = next
 }
 
+// Release records that the node holds no replica of a group. m is the plan's map.
+func (id *Record) Release(group shard.ID, m *shard.Map) {
+	id.Hold(group, Replica{})
+	if _, ok := id.planned(m)[group]; !ok {
+		delete(id.Replicas, group)
+	}
+}
+
 func (id *Record) decodePlan() error {
 	plan := new(ostrakapb.BootstrapPlan)
 	if err := protojson.Unmarshal(id.PlanJSON, plan); err != nil {
@@ -265,6 +306,18 @@ func (id *Record) decodePlan() error {
 	if plan.GetClusterId() != id.ClusterID {
 		return fmt.Errorf("plan of cluster %q in an identity of cluster %q", plan.GetClusterId(), id.ClusterID)
 	}
-	id.plan = plan
+	id.plan, id.state = plan, nil
+	for _, encoded := range [][]byte{plan.GetState(), id.EncodedState} {
+		if len(encoded) == 0 {
+			continue
+		}
+		state, err := raftfsm.DecodeState(encoded)
+		if err != nil {
+			return fmt.Errorf("cluster state: %w", err)
+		}
+		if state.ClusterID == id.ClusterID { // a recovery leaves the state of the former cluster behind
+			id.state = state
+		}
+	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 
 // States in which a node serves no keys.
 var (
-	ErrNotBootstrapped = errors.New(
-		"this node belongs to no cluster yet: name it in `ostraka cluster bootstrap --nodes ID=ADDRESS,…`")
+	ErrNotBootstrapped = errors.New("this node belongs to no cluster yet: " +
+		"name it in `ostraka cluster bootstrap --nodes ID=ADDRESS,…`, or add it with `ostraka cluster add-node`")
 	// ErrBootstrapUnfinished means that the node has the bootstrap plan, but was not told that all others have it.
 	ErrBootstrapUnfinished = errors.New(
 		"the bootstrap of this node's cluster is unfinished: run the same `ostraka cluster bootstrap` command again")
@@ -23,7 +23,18 @@ var (
 	ErrStarting = errors.New("this node is starting")
 	// ErrDraining ends a stream on a node that is shutting down. The client continues on another node.
 	ErrDraining = errors.New("this node is shutting down")
+	// ErrRemoved means that the node was removed from its cluster. It matches ErrDraining: the remedy is the same.
+	ErrRemoved error = removedError{}
 )
+
+type removedError struct{}
+
+func (removedError) Is(target error) bool { return target == ErrDraining }
+
+func (removedError) Error() string {
+	return "this node was removed from its cluster and serves nothing: stop it; " +
+		"to add it again, start it with an empty data directory"
+}
 
 var (
 	// ErrUnsupported refuses something that only a newer build understands.
