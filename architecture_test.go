@@ -30,13 +30,16 @@ var mayImport = map[string][]string{
 	"raftfsm/internal/codec":      {},
 	"raftfsm/internal/metastate":  {"raftfsm/internal/codec", "shard"},
 	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/knownbad", "store", "shard"},
-	// The request path. Only kvgrpc speaks a protocol.
+	// The request path. Only kvgrpc and forward speak a protocol.
 	"server/internal/reqerr":  {"raftfsm", "shard"},
 	"server/internal/latency": {},
 	"server/internal/watch":   {"server/internal/reqerr", "raftfsm", "store", "shard"},
 	"server/internal/exec":    {"server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
-	"server/internal/kvgrpc": {"server/internal/exec", "server/internal/latency", "server/internal/reqerr",
-		"server/internal/watch", "raftfsm", "store", "shard", "proto"},
+	"server/internal/cursor":  {"server/internal/reqerr"},
+	"server/internal/forward": {"server/internal/cursor", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
+	"server/internal/kvgrpc": {"server/internal/cursor", "server/internal/exec", "server/internal/forward",
+		"server/internal/latency", "server/internal/reqerr", "server/internal/watch",
+		"raftfsm", "store", "shard", "proto"},
 	// A node's place in its cluster. None of these knows the request path.
 	"server/internal/connlimit": {},
 	"server/internal/identity":  {"raftfsm", "shard", "proto"},
@@ -79,7 +82,8 @@ func TestImportsRunOneWay(t *testing.T) {
 		if err != nil || !entry.IsDir() {
 			return err
 		}
-		if name := entry.Name(); dir != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "data") {
+		if name := entry.Name(); dir != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "data" ||
+			name == "node_modules") {
 			return fs.SkipDir
 		}
 		pkg, err := build.ImportDir(dir, 0)

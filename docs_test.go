@@ -28,7 +28,8 @@ func brokenReferences(t *testing.T, tree fs.FS) (broken []string, checked int) {
 		if err != nil {
 			return err
 		}
-		if base := entry.Name(); entry.IsDir() && (base == ".git" || base == ".bin" || name == "data") {
+		if base := entry.Name(); entry.IsDir() && (base == ".git" || base == ".bin" || name == "data" ||
+			base == "node_modules") {
 			return fs.SkipDir
 		}
 		ext := path.Ext(name)

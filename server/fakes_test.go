@@ -112,7 +112,7 @@ func serve(t testing.TB, node *fakeNode) *fakeServer {
 	var background sync.WaitGroup
 	cfg := execConfig(node, background.Go)
 	cfg.Replica, cfg.Authorizer = f.replicas.Find, node.authorizer
-	f.service, f.watches = newKVService(node, cfg, f.metrics, discardLogger, background.Go), cfg.Watches
+	f.service, f.watches = newKVService(node, cfg, nil, f.metrics, discardLogger, background.Go), cfg.Watches
 	f.grpc = grpc.NewServer(serverOptions(node, f.metrics, discardLogger)...)
 	ostrakapb.RegisterKVServer(f.grpc, f.service)
 	f.health.register(f.grpc)

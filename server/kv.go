@@ -6,6 +6,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/shard"
@@ -37,10 +38,12 @@ func execConfig(node nodeView, spawn func(func())) exec.Config {
 }
 
 // newKVService puts gRPC in front of a request path, and registers the metrics of both.
-func newKVService(node nodeView, cfg exec.Config, m *metrics, logger *slog.Logger, spawn func(func())) *kvgrpc.Service {
+func newKVService(node nodeView, cfg exec.Config, router *forward.Router, m *metrics, logger *slog.Logger,
+	spawn func(func())) *kvgrpc.Service {
 	const pipeline = ostrakapb.KV_Pipeline_FullMethodName
 	kv := kvgrpc.New(kvgrpc.Config{
 		Executor:      exec.New(cfg),
+		Router:        router,
 		Explainer:     explainer{node},
 		Durations:     m.requests,
 		PipelineError: func(d *ostrakapb.ErrorDetail) { m.countError(pipeline, d) },

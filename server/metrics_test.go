@@ -39,6 +39,7 @@ The query leaves out the streams, whose duration is the time for which they were
 // metricSections group metrics by the start of their names, after "ostraka_". The first match counts.
 var metricSections = []struct{ title, names string }{
 	{"Requests", "request|handler|read|connections"},
+	{"Forwarding", "forward_"},
 	{"Watches", "watch"},
 	{"Replicas", "replica_"},
 	{"Memory and expiry", "memory|evicted|expired"},

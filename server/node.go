@@ -19,6 +19,7 @@ import (
 	"github.com/ostraka-db/ostraka/server/internal/admin"
 	"github.com/ostraka-db/ostraka/server/internal/connlimit"
 	"github.com/ostraka-db/ostraka/server/internal/control"
+	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/recovery"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -106,7 +107,9 @@ func (n *Node) serve(ctx context.Context) error {
 	n.metrics.watchTransport(n.control.PeerStats)
 	n.listener = n.limitGRPC(listener)
 
-	grpcServer := n.newGRPCServer()
+	router, self := n.newRouter()
+	defer router.Close()
+	grpcServer := n.newGRPCServer(router)
 	// However this ends, by a panic too: Run waits for who serves, and would keep a panic to itself for ever.
 	defer grpcServer.Stop()
 	stopHTTP, err := n.startHTTP()
@@ -116,6 +119,7 @@ func (n *Node) serve(ctx context.Context) error {
 	defer stopHTTP()
 	served := make(chan error, 1)
 	n.background.Go(func() { served <- grpcServer.Serve(withResponseBudget(n.listener)) })
+	n.background.Go(func() { _ = grpcServer.Serve(withResponseBudget(self)) }) // it fails only if the server has stopped
 	address, _ := n.Address(n.NodeID())
 	n.cfg.Logger.Info("listening", "address", address, "incarnation", n.Incarnation())
 
@@ -138,9 +142,9 @@ func explainListen(flag string, err error) error {
 }
 
 // newGRPCServer registers every service.
-func (n *Node) newGRPCServer() *grpc.Server {
+func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
-	kv := newKVService(n, execConfig(n, n.background.Go), n.metrics, n.cfg.Logger, n.background.Go)
+	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
 	n.stopPipelines = kv.Drain
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}

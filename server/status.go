@@ -15,6 +15,7 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
@@ -58,6 +59,7 @@ var statusTable = []statusRow{
 	{is: reqerr.ErrBootstrapUnfinished, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
 	{is: reqerr.ErrStarting, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: exec.ErrDamaged, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
+	{is: forward.ErrUnreachable, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
 	{is: kvgrpc.ErrResponseFull, code: codes.ResourceExhausted, reason: ostrakapb.Reason_REASON_OVERLOADED, outcome: notDone, retryAfter: time.Millisecond},
 
 	// It says why, too, which may be one of the next.
@@ -101,6 +103,7 @@ var statusTable = []statusRow{
 	{is: ErrNodeUnreachable, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone},
 	{is: ErrConfig, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "address"},
 	{is: exec.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
+	{is: ostrakapb.ErrTokenCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongCluster, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrStranger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},
 	{is: transport.ErrWrongNode, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_CLUSTER, outcome: notDone},

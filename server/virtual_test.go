@@ -301,7 +301,8 @@ func TestStaleScanOfNothingYet(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		page, err := ostrakapb.NewKVClient(conn).Scan(ctx, &ostrakapb.ScanRequest{Shard: 1, Level: ostrakapb.ReadLevel_READ_LEVEL_STALE})
+		page, err := ostrakapb.NewKVClient(conn).Scan(ctx, &ostrakapb.ScanRequest{Header: &ostrakapb.Header{Epoch: 1},
+			Shard: 1, Level: ostrakapb.ReadLevel_READ_LEVEL_STALE})
 		if err == nil {
 			t.Errorf("it shows %d keys", len(page.GetItems()))
 		} else {

@@ -35,6 +35,15 @@ func (s *Service) Batch(ctx context.Context, r *pb.BatchRequest) (*pb.BatchRespo
 		checkClientID(r.GetHeader())); err != nil {
 		return nil, err
 	}
+	if s.mayForward(ctx, r.GetHeader().GetEpoch()) {
+		return s.forwardBatch(ctx, r)
+	}
+	return s.runBatch(ctx, r)
+}
+
+// runBatch carries out a batch on this node.
+func (s *Service) runBatch(ctx context.Context, r *pb.BatchRequest) (*pb.BatchResponse, error) {
+	limits, ops := s.cfg.Executor.Limits(), r.GetOps()
 	b := &batch{ctx: ctx, service: s, received: time.Now(), values: valueBudget{max: int64(limits.BatchBytesMax)},
 		results: make([]*pb.OpResult, len(ops)), missing: len(ops), done: make(chan struct{})}
 	d := s.cfg.Executor.NewDispatcher(callerOf(ctx), b)

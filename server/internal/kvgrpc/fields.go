@@ -5,6 +5,8 @@ import (
 	"math"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
@@ -24,7 +26,10 @@ const (
 // microsUp rounds up, so that an age is never understated and only 0 becomes 0.
 func microsUp(d time.Duration) int64 { return int64((d + time.Microsecond - 1) / time.Microsecond) }
 
-type hasHeader interface{ GetHeader() *pb.Header }
+type hasHeader interface {
+	proto.Message
+	GetHeader() *pb.Header
+}
 
 // decodeRoute takes the epoch from the header of a message, and the shard from that of an operation in it. A unary call
 // has one header for both.

@@ -110,6 +110,7 @@ func (a *answerWriter) write(w *raftfsm.Write) {
 		a.fail(w.Number, service.durations.ofWrite(w), w.Received, w.Err)
 		return
 	}
+	a.served(w.Number)
 	a.tally.Add(service.durations.ofWrite(w), codes.OK, w.Received)
 	if w.Op.Kind == store.OpSet && !w.Op.ReturnPrevious {
 		a.count++
@@ -133,9 +134,17 @@ func (a *answerWriter) read(view *exec.View, r *exec.Read, received time.Time) (
 	} else {
 		a.append(r.Number, byReadKind[r.Kind].read.encode(new(found))) // a copy, so that found stays on the stack
 	}
+	a.served(r.Number)
 	a.cost += readCost(r)
 	a.tally.Add(a.pipeline.service.durations.ofRead(r), codes.OK, received)
 	return nil
+}
+
+// served notes that a call will not have to be forwarded.
+func (a *answerWriter) served(number uint64) {
+	if f := a.pipeline.forwarder.Load(); f != nil {
+		f.forget(number)
+	}
 }
 
 // failRead answers a queued read with an error.
@@ -144,9 +153,13 @@ func (a *answerWriter) failRead(r *exec.Read, received time.Time, err error) {
 	a.fail(r.Number, a.pipeline.service.durations.ofRead(r), received, err)
 }
 
+// fail answers a call with an error, unless the call is forwarded instead.
 func (a *answerWriter) fail(number uint64, method *latency.Method, received time.Time, err error) {
 	cfg := &a.pipeline.service.cfg
 	code, detail := cfg.Explainer.Explain(err)
+	if f := a.pipeline.forwarder.Load(); f != nil && f.retry(number, detail) {
+		return
+	}
 	cfg.PipelineError(detail)
 	a.tally.Add(method, code, received)
 	a.append(number, errorResult(detail))

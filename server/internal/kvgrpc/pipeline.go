@@ -108,12 +108,17 @@ type pipeline struct {
 	running sync.WaitGroup
 	// wake holds a token when the sender has work.
 	wake chan struct{}
+	// forwarder is nil until the stream has had a message without an epoch.
+	forwarder atomic.Pointer[forwarder]
 
 	mu sync.Mutex
 	// freed is signalled when budget is freed or the stream is aborted.
 	freed sync.Cond
 	// open counts the calls whose answers are not sent yet. openBytes is the cost of those not answered yet.
 	open, openBytes int
+	// forwarded counts the open calls that the Router has. drained, if set, is closed when answers are next sent.
+	forwarded int
+	drained   chan struct{}
 	// shares holds each shard's part of openBytes, for writes.
 	shares  map[shard.ID]*share
 	answers outbox
@@ -183,7 +188,8 @@ func (p *pipeline) handle(frame []byte) error {
 	p.mu.Unlock()
 	received := time.Now()
 	beginErr := p.dispatcher.Begin(p.ctx, received)
-	for env := (envelope{header: message.Header, remaining: message.Calls}); env.remaining > 0; env.remaining-- {
+	env := envelope{header: message.Header, remaining: message.Calls, forwarder: p.forwarderFor(message.Header)}
+	for ; env.remaining > 0; env.remaining-- {
 		call, _, err := message.Next()
 		if err != nil {
 			return reqerr.Field("pipeline.calls", err.Error())
@@ -219,6 +225,9 @@ func (p *pipeline) enqueue(call pb.Call, op *pb.Op, env envelope, received time.
 		timeout = time.Duration(call.TimeoutMicros) * time.Microsecond
 	}
 	env.number, env.deadline = call.Number, received.Add(timeout)
+	if env.forwarder != nil && env.forwarder.take(call, op, &env) {
+		return nil
+	}
 	cost, err := enqueue(p.dispatcher, op, &env)
 	if err == nil {
 		p.unflushed += cost
@@ -259,9 +268,12 @@ func (p *pipeline) flush() error {
 	p.mu.Unlock()
 	p.unflushed = 0
 	p.dispatcher.Flush()
+	if f := p.forwarder.Load(); f != nil {
+		f.flush()
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for !p.aborted && (p.open > pipelineCallsMax || max(p.openBytes, p.answers.bytes) > pipelineBytesMax) {
+	for !p.aborted && (p.open-p.forwarded > pipelineCallsMax || max(p.openBytes, p.answers.bytes) > pipelineBytesMax) {
 		p.waitForBudgetLocked()
 	}
 	if p.aborted {
@@ -350,6 +362,10 @@ func (p *pipeline) nextMessage() (message *pb.PipelineFrame, done bool) {
 		return nil, p.aborted || p.ended && p.open == 0
 	}
 	p.freed.Signal()
+	if p.drained != nil {
+		close(p.drained)
+		p.drained = nil
+	}
 	p.startHelperLocked()
 	if p.answers.bytes > 0 || p.ended || p.aborted {
 		p.wakeSender()

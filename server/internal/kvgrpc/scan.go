@@ -3,35 +3,17 @@ package kvgrpc
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
 
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/cursor"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
-
-// A cursor says where the next page starts. It is opaque to clients.
-//
-//	format (1 byte, 1) │ lowest key that the next page may have
-const cursorFormat = 1
-
-func encodeCursor(next []byte) []byte { return append([]byte{cursorFormat}, next...) }
-
-func decodeCursor(cursor []byte) (next []byte, err error) {
-	switch {
-	case cursor[0] != cursorFormat:
-		return nil, reqerr.Field("cursor",
-			fmt.Sprintf("has format %d, but this node reads format %d: restart the scan", cursor[0], cursorFormat))
-	case len(cursor) == 1:
-		return nil, reqerr.Field("cursor", "is truncated")
-	}
-	return cursor[1:], nil
-}
 
 // Scan implements pb.KVServer.
 func (s *Service) Scan(ctx context.Context, r *pb.ScanRequest) (*pb.ScanResponse, error) {
@@ -39,13 +21,17 @@ func (s *Service) Scan(ctx context.Context, r *pb.ScanRequest) (*pb.ScanResponse
 	if err != nil {
 		return nil, err
 	}
+	epoch := r.GetHeader().GetEpoch()
+	if r.GetShard() == 0 && s.mayForward(ctx, epoch) {
+		return s.cfg.Router.Scan(ctx, r)
+	}
 	response := new(pb.ScanResponse)
 	page, err := call.Scan(ctx, scan, r.GetLimit(), appendItems(response))
 	if err != nil {
-		return nil, err
+		return forwardOrFail[pb.ScanResponse](ctx, s, r, epoch, err)
 	}
 	if page.More {
-		response.Cursor = encodeCursor(page.Next)
+		response.Cursor = cursor.Encode(page.Next)
 	}
 	setState(response, page.State)
 	return response, nil
@@ -55,7 +41,7 @@ func (s *Service) beginScan(ctx context.Context, r *pb.ScanRequest) (call exec.C
 	scan = exec.Scan{Shard: shard.ID(r.GetShard()), Start: r.GetStart(), End: r.GetEnd(), KeysOnly: r.GetKeysOnly()}
 	scan.Route, scan.SlotsVersion = decodeRoute(r.GetHeader(), r.GetHeader()), r.SlotsVersion
 	if len(r.GetCursor()) > 0 {
-		if scan.Start, err = decodeCursor(r.GetCursor()); err != nil {
+		if scan.Start, err = cursor.Decode(r.GetCursor()); err != nil {
 			return call, scan, err
 		}
 	}
@@ -95,36 +81,45 @@ func (s *Service) ScanView(stream scanStream) error {
 	if err != nil {
 		return err
 	}
-	snapshot, err := call.OpenSnapshot(stream.Context(), scan)
+	ctx, epoch := stream.Context(), request.GetHeader().GetEpoch()
+	snapshot, err := call.OpenSnapshot(ctx, scan)
+	if err != nil && s.forwards(ctx, epoch, err) { // shard 0, the whole cluster, is refused like any that is not here
+		return s.forwardView(stream, request)
+	}
 	if err != nil {
 		return err
 	}
 	defer snapshot.Close()
-	return s.sendPages(stream, snapshot, request)
+	return s.sendPages(stream, request, func(limit uint32) (*pb.ScanResponse, error) {
+		response := new(pb.ScanResponse)
+		page, err := snapshot.Next(limit, appendItems(response))
+		response.More = page.More
+		setState(response, page.State)
+		return response, err
+	}, snapshot.Broken())
 }
 
-// sendPages answers each request with a page, until the last page or the client's last request.
-func (s *Service) sendPages(stream scanStream, snapshot *exec.Snapshot, request *pb.ScanRequest) error {
+// sendPages answers each request with a page, until the last page or the client's last request. broken is
+// closed if the snapshot is lost between pages.
+func (s *Service) sendPages(stream scanStream, request *pb.ScanRequest,
+	next func(limit uint32) (*pb.ScanResponse, error), broken <-chan struct{}) error {
 	requests := make(chan *pb.ScanRequest)
 	s.cfg.Spawn(func() { receiveScans(stream, requests) })
 	timeout, timeoutErr := time.NewTimer(exec.SnapshotLifetime), exec.ErrSnapshotExpired
 	defer timeout.Stop()
 	for draining := s.draining; request != nil; {
-		response := new(pb.ScanResponse)
-		page, err := snapshot.Next(request.GetLimit(), appendItems(response))
+		response, err := next(request.GetLimit())
 		if err != nil {
 			return err
 		}
-		response.More = page.More
-		setState(response, page.State)
-		if err := stream.Send(response); err != nil || !page.More {
+		if err := stream.Send(response); err != nil || !response.More {
 			return err
 		}
 		for waiting := true; waiting; {
 			select {
 			case request = <-requests:
 				waiting = false
-			case <-snapshot.Broken():
+			case <-broken:
 				return store.ErrViewBroken
 			case <-draining:
 				draining, timeoutErr = nil, reqerr.ErrDraining

@@ -5,6 +5,7 @@
 // server's interceptors turn into statuses.
 //
 // Start with operations.go, which has one row for each operation, and pipeline.go, which carries most of the traffic.
+// forward.go decides what goes to other nodes.
 package kvgrpc
 
 import (
@@ -17,6 +18,7 @@ import (
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/latency"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -29,10 +31,12 @@ type Explainer interface {
 	Describe(error) *pb.ErrorDetail
 }
 
-// Config holds the parts of a Service. All are required.
+// Config holds the parts of a Service. All but Router are required.
 type Config struct {
 	Executor  *exec.Executor
 	Explainer Explainer
+	// Router serves what this node cannot, for callers that send no epoch. If it is nil, they are redirected too.
+	Router *forward.Router
 	// Durations gets each operation of a batch or pipeline, under the name of its unary method.
 	Durations *latency.Histogram
 	// PipelineError and PipelinePanic are told of pipelined operations that failed or panicked. Interceptors see the
@@ -61,7 +65,12 @@ func New(cfg Config) *Service {
 }
 
 // Drain tells the clients of all streams that the node is shutting down.
-func (s *Service) Drain() { s.drain.Do(func() { close(s.draining) }) }
+func (s *Service) Drain() {
+	s.drain.Do(func() { close(s.draining) })
+	if s.cfg.Router != nil {
+		s.cfg.Router.Drain()
+	}
+}
 
 // ReadDelays returns how pipelined reads have fared in their queues.
 func (s *Service) ReadDelays() raftfsm.DelayStats { return s.readDelays.Stats() }
@@ -91,7 +100,7 @@ func unaryRead[Q keyReadRequest, R any](ctx context.Context, s *Service, request
 	route := decodeRoute(request.GetHeader(), request.GetHeader())
 	result, err := call.Read(ctx, route, exec.Read{Kind: kind, Key: request.GetKey()}, demand)
 	if err != nil {
-		return nil, err
+		return forwardOrFail[R](ctx, s, request, request.GetHeader().GetEpoch(), err)
 	}
 	return encode(&result), nil
 }
@@ -114,7 +123,7 @@ func unaryWrite[Q hasHeader, R any](ctx context.Context, s *Service, request Q, 
 	}
 	result, err := call.Write(ctx, decodeRoute(request.GetHeader(), request.GetHeader()), w, openSession)
 	if err != nil {
-		return nil, err
+		return forwardOrFail[R](ctx, s, request, request.GetHeader().GetEpoch(), err)
 	}
 	return encode(outcome{result, &w.Op, s.cfg.Explainer}), nil
 }

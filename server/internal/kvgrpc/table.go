@@ -132,6 +132,8 @@ type envelope struct {
 	header    *pb.Header // the message's
 	deadline  time.Time
 	remaining int // operations left in the message, including this one
+	// forwarder is set if the message is a pipeline's, and leaves the routing to this node.
+	forwarder *forwarder
 	// restrict refuses writes that the message cannot carry. It may be nil.
 	restrict func(*store.Op) error
 }

@@ -21,10 +21,13 @@ func (s *Service) Position(ctx context.Context, r *pb.PositionRequest) (*pb.Posi
 	if err != nil {
 		return nil, err
 	}
+	if r.GetShard() == 0 && s.mayForward(ctx, r.GetEpoch()) {
+		return s.cfg.Router.Position(ctx)
+	}
 	route := exec.Route{Epoch: shard.Epoch(r.GetEpoch()), Shard: shard.ID(r.GetShard())}
 	at, lru, err := call.Position(ctx, route, r.GetUsedKeys())
 	if err != nil {
-		return nil, err
+		return forwardOrFail[pb.PositionResponse](ctx, s, r, r.GetEpoch(), err)
 	}
 	return &pb.PositionResponse{Position: encodePosition(at), CountsUse: lru}, nil
 }
@@ -44,6 +47,9 @@ func (s *Service) Watch(stream watchStream) error {
 		return err
 	}
 	watches, err := call.OpenWatch(shard.ID(first.GetShard()))
+	if err != nil && s.forwards(ctx, 0, err) { // shard 0, the whole cluster, is refused like any that is not here
+		return s.cfg.Router.Watch(ctx, first, stream)
+	}
 	if err != nil {
 		return err
 	}
