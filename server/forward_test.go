@@ -30,7 +30,8 @@ type plainCaller struct {
 }
 
 // withPlainCallers runs a test on a virtual cluster, with a caller for each node.
-func withPlainCallers(t *testing.T, nodes int, shards, replicas uint32, test func(*testing.T, *virtualCluster, []*plainCaller)) {
+func withPlainCallers(t *testing.T, nodes int, shards, replicas uint32,
+	test func(*testing.T, *virtualCluster, []*plainCaller)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newVirtualCluster(t, nodes)
 		defer c.stop()
@@ -183,7 +184,8 @@ func TestAnyNodeAnswers(t *testing.T) {
 			succeed(p.TTL(ctx, &pb.TTLRequest{Key: key}))
 			atomic := &pb.AtomicRequest{ThenOps: []*pb.Op{incrementOp(key)}}
 			succeed(p.Atomic(ctx, atomic))
-			batch := succeed(p.Batch(ctx, &pb.BatchRequest{Ops: []*pb.Op{incrementOp(key), {}, incrementOp(nil)}})).GetResults()
+			batch := succeed(p.Batch(ctx, &pb.BatchRequest{
+				Ops: []*pb.Op{incrementOp(key), {}, incrementOp(nil)}})).GetResults()
 			if batch[1].GetError().GetField() != "ops" || batch[2].GetError().GetField() != "key" {
 				t.Errorf("%s: batch: %v", key, batch)
 			}
@@ -192,7 +194,8 @@ func TestAnyNodeAnswers(t *testing.T) {
 				t.Errorf("%s: pipeline: %v", key, results)
 			}
 			got := succeed(p.Get(ctx, &pb.GetRequest{Key: key}))
-			stale := succeed(p.Get(ctx, &pb.GetRequest{Key: key, Level: pb.ReadLevel_READ_LEVEL_STALE, AtLeastVersion: got.GetVersion()}))
+			stale := succeed(p.Get(ctx, &pb.GetRequest{Key: key, Level: pb.ReadLevel_READ_LEVEL_STALE,
+				AtLeastVersion: got.GetVersion()}))
 			if string(got.GetValue()) != "25" || string(stale.GetValue()) != "25" {
 				t.Errorf("%s: got %v and %v, want 25", key, got, stale)
 			}
@@ -200,7 +203,8 @@ func TestAnyNodeAnswers(t *testing.T) {
 				t.Errorf("%s: watch: %v", key, changes)
 			}
 			for id := range uint32(2) {
-				scanned, viewed := p.scan(&pb.ScanRequest{Shard: id, Limit: 2}), p.scanView(&pb.ScanRequest{Shard: id, Limit: 2})
+				scanned := p.scan(&pb.ScanRequest{Shard: id, Limit: 2})
+				viewed := p.scanView(&pb.ScanRequest{Shard: id, Limit: 2})
 				if len(scanned) != i+1 || !slices.Equal(scanned, viewed) {
 					t.Errorf("%s: shard %d has %q, and in a view %q", key, id, scanned, viewed)
 				}
@@ -219,8 +223,9 @@ func TestAnyNodeAnswers(t *testing.T) {
 			}
 
 			_, routed := p.Get(ctx, &pb.GetRequest{Key: key, Header: &pb.Header{Epoch: uint64(p.node.Map().Epoch())}})
-			_, secondHop := p.Get(metadata.AppendToOutgoingContext(ctx, forward.MetadataKey, "1"), &pb.GetRequest{Key: key})
-			if routed != nil && detailOf(t, routed).GetLeaderNode() != "" && detailOf(t, secondHop).GetLeaderNode() != "" {
+			forwarded := metadata.AppendToOutgoingContext(ctx, forward.MetadataKey, "1")
+			_, second := p.Get(forwarded, &pb.GetRequest{Key: key})
+			if routed != nil && detailOf(t, routed).GetLeaderNode() != "" && detailOf(t, second).GetLeaderNode() != "" {
 				redirects++
 			}
 		}
@@ -259,7 +264,8 @@ func (w *counterWatch) follow(t *testing.T, next func() (*pb.WatchChanges, *pb.E
 func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
 	withPlainCallers(t, 4, 1, 3, func(t *testing.T, c *virtualCluster, callers []*plainCaller) {
 		leader := c.nodes[0].Map().Shards()[0].Preferred
-		others := slices.DeleteFunc(slices.Clone(callers), func(p *plainCaller) bool { return p.node.NodeID() == leader })
+		leads := func(p *plainCaller) bool { return p.node.NodeID() == leader }
+		others := slices.DeleteFunc(slices.Clone(callers), leads)
 		watcher := withoutReplica(callers, 1)
 		var keys []string
 		var ops []*pb.Op
@@ -268,7 +274,8 @@ func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
 			ops = append(ops, incrementOp([]byte(keys[i])))
 		}
 		start := succeed(watcher.Position(watcher.ctx, new(pb.PositionRequest))).GetToken()
-		all, one := watcher.watch(0, new(pb.WatchCreate)), watcher.watch(0, &pb.WatchCreate{Start: []byte(keys[0]), End: []byte(keys[0] + "\x00")})
+		all := watcher.watch(0, new(pb.WatchCreate))
+		one := watcher.watch(0, &pb.WatchCreate{Start: []byte(keys[0]), End: []byte(keys[0] + "\x00")})
 		all()
 		one()
 		succeed(watcher.Batch(watcher.ctx, &pb.BatchRequest{Ops: ops}))
@@ -312,7 +319,7 @@ func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
 			t.Errorf("a view has %q", got)
 		}
 		watcher.reshard(2)
-		i := slices.IndexFunc(c.nodes, func(n *Node) bool { return n.NodeID() == leader })
+		i := slices.IndexFunc(callers, leads)
 		c.stops[i]()
 		c.run(i)
 		time.Sleep(500 * time.Millisecond) // virtual
@@ -320,7 +327,8 @@ func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
 		load.Wait()
 
 		each := 1 + rounds[0] + rounds[1] + rounds[2]
-		if got := succeed(watcher.Get(watcher.ctx, &pb.GetRequest{Key: []byte(keys[0])})); string(got.GetValue()) != strconv.Itoa(each) {
+		got := succeed(watcher.Get(watcher.ctx, &pb.GetRequest{Key: []byte(keys[0])}))
+		if string(got.GetValue()) != strconv.Itoa(each) {
 			t.Errorf("a counter is %s after %d increments", got.GetValue(), each)
 		}
 		(&counterWatch{last: map[string]int{}}).follow(t, all, each*len(keys))
@@ -381,7 +389,8 @@ func TestForwardedSessionIsNotAppliedTwiceOverAMove(t *testing.T) {
 		moved := 0
 		for _, r := range requests {
 			r.Header.Attempt = 2
-			if got, err := p.Increment(p.ctx, r); err != nil && detailOf(t, err).GetOutcome() == pb.Outcome_OUTCOME_UNKNOWN {
+			got, err := p.Increment(p.ctx, r)
+			if err != nil && detailOf(t, err).GetOutcome() == pb.Outcome_OUTCOME_UNKNOWN {
 				moved++
 			} else if got.GetValue() != 1 {
 				t.Errorf("%s: %v, %v", r.GetKey(), got, err)

@@ -68,7 +68,7 @@ func (r *Router) Local(op *pb.Op) bool {
 // shard travel together.
 func (r *Router) Start(ctx context.Context, m *Message) {
 	for _, g := range r.split(m) {
-		release, err := r.admit(g.shard, len(g.calls), g.bytes+len(g.calls)*callCost)
+		release, err := r.admit(g.shard, len(g.calls), proto.Size(m.Header)+g.bytes+len(g.calls)*callCost)
 		if err != nil {
 			g.fail(r.explain(err))
 			continue
@@ -169,7 +169,8 @@ func (g *group) attempt(ctx context.Context, t *retrier) (refusal *Error) {
 	batch, response := &pb.BatchRequest{Header: m.Header}, new(pb.BatchResponse)
 	for _, c := range g.calls {
 		if t.access != g.access {
-			c.Op.ProtoReflect().Set(fieldOf(c.Op), protoreflect.ValueOf(atLevel(requestOf(c.Op), t.access).ProtoReflect()))
+			q := atLevel(requestOf(c.Op), t.access)
+			c.Op.ProtoReflect().Set(fieldOf(c.Op), protoreflect.ValueOf(q.ProtoReflect()))
 		}
 		batch.Ops = append(batch.Ops, c.Op)
 	}

@@ -17,10 +17,10 @@ import (
 const (
 	// watchSilenceMax is how long a replica may send nothing, although it owes a heartbeat every second.
 	watchSilenceMax = 5 * time.Second
-	// outageMax is how long a watch waits for a shard. This node may be the one that is cut off, so the caller must learn
-	// of it, and can resume at another.
+	// outageMax is how long a watch waits for a shard. This node may be the one that is cut off, so the caller must
+	// learn of it, and can resume at another.
 	outageMax = 30 * time.Second
-	// mapLagMax is how long a watch that seems to have lost its way waits for a newer map, and mapPoll how often it looks.
+	// mapLagMax is how long a watch that seems lost waits for a newer map, and mapPoll how often it looks.
 	mapLagMax = 3 * time.Second
 	mapPoll   = 5 * time.Millisecond
 	// changesBytes is the target size of a message, and changeOverhead what a change costs besides its key and values.
@@ -224,6 +224,8 @@ type follower struct {
 	// Owned by run. All changes up to at were passed on. heard is when a replica last showed that the shard works.
 	at    pb.WatchPosition
 	heard time.Time
+	// compacted counts the replicas that did not have the changes after at.
+	compacted int
 }
 
 // followerEvent has a shard's changes up to a position, or the error that has ended its follower.
@@ -245,6 +247,12 @@ func (f *follower) run(ctx context.Context) *Error {
 		err := f.follow(ctx, t)
 		if t.shard.Slots() == 0 && f.at.Version >= t.shard.SlotsVersion { // it has nothing to tell for now
 			f.heard = time.Now()
+		}
+		// A replica that has just restarted or joined has a shorter history than the others.
+		if err.Detail.GetReason() == pb.Reason_REASON_COMPACTED && f.compacted < len(t.shard.Replicas) {
+			t.hint = t.shard.Replicas[f.compacted].Node
+			f.compacted++
+			continue
 		}
 		if !Retriable(err.Detail) || time.Since(f.heard) > outageMax {
 			return err
@@ -273,8 +281,9 @@ func (f *follower) follow(ctx context.Context, t *retrier) *Error {
 			return &Error{Detail: ends[0].GetError()}
 		}
 		// A replica that does not lead is left, but only after it has had time to deliver what it has.
-		if p := response.GetProgress(); p != nil && p.GetLeaderNode() != string(t.node) && time.Since(opened) > heartbeat/2 {
-			err := t.explain(fmt.Errorf("%w: shard %d has no leader that this node can reach", ErrUnreachable, f.shard))
+		p := response.GetProgress()
+		if p != nil && p.GetLeaderNode() != string(t.node) && time.Since(opened) > heartbeat/2 {
+			err := t.explain(fmt.Errorf("%w: shard %d has no leader within reach", ErrUnreachable, f.shard))
 			err.Detail.LeaderNode = p.GetLeaderNode()
 			return err
 		}
@@ -295,7 +304,7 @@ func (f *follower) pass(ctx context.Context, response *pb.WatchResponse) {
 	}
 	advanced := e.at != f.at
 	if advanced {
-		f.at = e.at
+		f.at, f.compacted = e.at, 0
 		f.put(ctx, e)
 		select {
 		case <-f.next:

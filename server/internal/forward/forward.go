@@ -65,7 +65,8 @@ type Limits struct {
 	RequestTimeout             time.Duration
 }
 
-// Router forwards the requests of one node. It is safe for concurrent use.
+// Router forwards the requests of one node. It is safe for concurrent use. Requests other than streams must have a
+// deadline, up to which they are retried.
 type Router struct {
 	cfg    Config
 	peers  peers

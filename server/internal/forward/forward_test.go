@@ -49,7 +49,8 @@ func TestMergedPagesHaveEveryKeyOnce(t *testing.T) {
 		for from, more := []byte(nil), true; more; {
 			p := &page{itemsMax: 1 + random.IntN(10), bytesMax: 1 + random.IntN(100)}
 			for _, s := range random.Perm(len(shards)) {
-				items := slices.DeleteFunc(slices.Clone(shards[s]), func(i *pb.Item) bool { return bytes.Compare(i.Key, from) < 0 })
+				passed := func(item *pb.Item) bool { return bytes.Compare(item.Key, from) < 0 }
+				items := slices.DeleteFunc(slices.Clone(shards[s]), passed)
 				if n := random.IntN(8); n < len(items) {
 					p.add(items[:n], items[n].Key)
 				} else {

@@ -109,7 +109,8 @@ func (r *Router) callError(node shard.NodeID, err error, mayHaveWritten bool) *E
 			continue
 		}
 		// The node has lost its data, or another process has its address. The caller could do nothing about that.
-		if why := detail.GetReason(); why == pb.Reason_REASON_NOT_BOOTSTRAPPED || why == pb.Reason_REASON_WRONG_CLUSTER {
+		why := detail.GetReason()
+		if why == pb.Reason_REASON_NOT_BOOTSTRAPPED || why == pb.Reason_REASON_WRONG_CLUSTER {
 			return r.explain(fmt.Errorf("%w: node %s: %s", ErrUnreachable, node, s.Message()))
 		}
 		return &Error{Code: s.Code(), Detail: detail, status: s}

@@ -23,7 +23,7 @@ const (
 	pauseMax = 50 * time.Millisecond
 	// silenceMax is how long a node may take to reply before other requests, and a read itself, look for another.
 	silenceMax = time.Second
-	// replyMargin is left of a deadline, so that the caller learns why its request failed, and that it was not done.
+	// replyMargin is left of a deadline, so that the caller learns why its request failed, and with what outcome.
 	replyMargin = 100 * time.Millisecond
 	// shardCallsMax bounds the concurrent calls to one shard, well below what a node accepts. Further ones wait.
 	shardCallsMax = 256
@@ -64,8 +64,9 @@ const (
 type retrier struct {
 	*Router
 	access access
-	giveUp time.Time // zero: never
-	pause  time.Duration
+	// No attempt starts after giveUp, and a unary one ends at deadline. Both are zero if the caller has no deadline.
+	giveUp, deadline time.Time
+	pause            time.Duration
 	// patience is how long the next attempt of a read waits for its reply.
 	patience time.Duration
 
@@ -80,7 +81,8 @@ type retrier struct {
 func (r *Router) newRetrier(ctx context.Context, a access) *retrier {
 	t := &retrier{Router: r, access: a, patience: silenceMax}
 	if deadline, ok := ctx.Deadline(); ok {
-		t.giveUp = deadline.Add(-min(time.Until(deadline)/10, replyMargin))
+		margin := min(time.Until(deadline)/10, replyMargin)
+		t.giveUp, t.deadline = deadline.Add(-margin), deadline.Add(-margin/2)
 	}
 	return t
 }
@@ -102,7 +104,8 @@ func (t *retrier) run(ctx context.Context, current func() request, attempt func(
 func (t *retrier) choose(m *shard.Map, id shard.ID) *Error {
 	s, known := m.Shard(id)
 	if !known {
-		return t.explain(reqerr.AtShard(id, fmt.Errorf("%w: no such shard at epoch %d", shard.ErrStaleEpoch, m.Epoch())))
+		err := fmt.Errorf("%w: no such shard at epoch %d", shard.ErrStaleEpoch, m.Epoch())
+		return t.explain(reqerr.AtShard(id, err))
 	}
 	first := id != t.shard.ID
 	t.shard, t.state = s, t.stateOf(m, id)
@@ -139,8 +142,8 @@ func (t *retrier) again(ctx context.Context, err *Error) bool {
 	switch reason := err.Detail.GetReason(); {
 	case reason == pb.Reason_REASON_TOO_OLD:
 		t.access = read
-	case reason == pb.Reason_REASON_STALE_EPOCH && t.hint == "" && t.access != staleRead:
-		t.hint = t.node // a move is no reason to leave the leader
+	case reason == pb.Reason_REASON_STALE_EPOCH && t.hint == "" && t.pause < pauseMax:
+		t.hint = t.node // a fence is short, and no reason to leave the node
 	case t.hint == "":
 		t.state.leader.Store(new(t.nextReplica()))
 	default:
@@ -188,9 +191,11 @@ func (t *retrier) backOff(ctx context.Context) bool {
 	return true
 }
 
-// call makes one unary call to the chosen node. full, if not nil, is Message.Full.
+// call makes one unary call to the chosen node, for a caller that has a deadline. full, if not nil, is Message.Full.
 func (t *retrier) call(ctx context.Context, method string, request, response proto.Message,
 	full func() <-chan struct{}) *Error {
+	ctx, cancel := context.WithDeadline(t.outgoing(ctx), t.deadline)
+	defer cancel()
 	if err := t.waitForTurn(ctx, full); err != nil {
 		return t.explain(err)
 	}
@@ -200,8 +205,6 @@ func (t *retrier) call(ctx context.Context, method string, request, response pro
 	if err != nil {
 		return t.explain(err)
 	}
-	ctx, cancel := context.WithCancel(t.outgoing(ctx))
-	defer cancel()
 	other, repeatable := t.nextReplica(), t.access != write
 	silence := time.AfterFunc(t.patience, func() {
 		state.leader.Store(&other)

@@ -50,10 +50,10 @@ func (r *Router) atOneEpoch(ctx context.Context, attempt func(*shard.Map) error)
 func (r *Router) scanParts(m *shard.Map, q *pb.ScanRequest) (parts []*pb.ScanRequest) {
 	for _, s := range m.Shards() {
 		if s.Slots() > 0 {
-			part := proto.CloneOf(q)
-			part.Header, part.Shard = &pb.Header{Epoch: uint64(m.Epoch())}, uint32(s.ID)
-			part.SlotsVersion = new(s.SlotsVersion)
-			parts = append(parts, part)
+			parts = append(parts, &pb.ScanRequest{
+				Header: &pb.Header{Epoch: uint64(m.Epoch())}, Shard: uint32(s.ID), SlotsVersion: new(s.SlotsVersion),
+				Start: q.GetStart(), End: q.GetEnd(), Cursor: q.GetCursor(), KeysOnly: q.GetKeysOnly(),
+				Level: q.GetLevel(), MaxAgeUs: q.GetMaxAgeUs()})
 		}
 	}
 	for _, part := range parts {

@@ -82,7 +82,8 @@ func (v *View) Next(limit uint32) (*pb.ScanResponse, error) {
 			if err := part.fill(partLimit(items, len(v.parts))); err != nil {
 				return nil, err
 			}
-			if p := part.page; len(p.Items) > 0 && (lowest == nil || bytes.Compare(p.Items[0].Key, lowest.Items[0].Key) < 0) {
+			p := part.page
+			if len(p.Items) > 0 && (lowest == nil || bytes.Compare(p.Items[0].Key, lowest.Items[0].Key) < 0) {
 				lowest = p
 			}
 		}

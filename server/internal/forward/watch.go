@@ -53,7 +53,8 @@ func (r *Router) relayWatch(ctx context.Context, first *pb.WatchRequest, caller 
 	var response *pb.WatchResponse
 	t := r.newRetrier(opening, staleRead)
 	failed := t.run(opening, func() request { return first }, func() (err *Error) {
-		upstream, response, err = openStream[pb.WatchRequest, pb.WatchResponse](ctx, t, pb.KV_Watch_FullMethodName, first)
+		upstream, response, err = openStream[pb.WatchRequest, pb.WatchResponse](ctx, t,
+			pb.KV_Watch_FullMethodName, first)
 		return err
 	})
 	if failed != nil {
@@ -193,6 +194,7 @@ func (s *watchStream) start(ctx context.Context, create *pb.WatchCreate) error {
 	if err != nil {
 		return err
 	}
+	create.ProtoReflect().SetUnknown(nil) // no limit covers them, and create is kept
 	ctx, cancel := context.WithCancel(ctx)
 	w := newClusterWatch(s.router, create, cancel)
 	s.watches[create.GetWatch()] = w
@@ -272,7 +274,8 @@ func (r *Router) cutNow(ctx context.Context, start, end []byte) (pb.WatchCut, er
 		err := r.atOneEpoch(ctx, func(m *shard.Map) error {
 			missing = cut.Missing(m, start, end)
 			return eachShard(ctx, missing, func(ctx context.Context, id shard.ID) *Error {
-				q, at := &pb.PositionRequest{Epoch: uint64(m.Epoch()), Shard: uint32(id), Markers: true}, new(pb.PositionResponse)
+				q := &pb.PositionRequest{Epoch: uint64(m.Epoch()), Shard: uint32(id), Markers: true}
+				at := new(pb.PositionResponse)
 				if err := r.invoke(ctx, q, at, nil); err != nil {
 					return err
 				}

@@ -20,9 +20,14 @@ type forwarder struct {
 	// queued holds the messages for the next flush. It is owned by the receiver.
 	queued []*forward.Message
 
-	mu   sync.Mutex
-	kept map[uint64]keptCall
+	mu        sync.Mutex
+	kept      map[uint64]keptCall
+	keptBytes int
 }
+
+// keptBytesMax bounds the kept calls. It is more than the stream's budget admits, unless calls are padded with unknown
+// fields.
+const keptBytesMax = 2 * pipelineBytesMax
 
 // keptCall is an unanswered call that this node is trying to serve.
 type keptCall struct {
@@ -33,8 +38,11 @@ type keptCall struct {
 
 // forwarderFor returns the stream's forwarder if a message leaves the routing to this node, or else nil.
 func (p *pipeline) forwarderFor(header *pb.Header) *forwarder {
-	if !p.service.mayForward(p.ctx, header.GetEpoch()) {
+	if !p.service.mayForward(p.ctx, header.GetEpoch()) || checkClientID(header) != nil {
 		return nil
+	}
+	if header != nil {
+		header.ProtoReflect().SetUnknown(nil) // no limit covers them, and the header is kept
 	}
 	if p.forwarder.Load() == nil {
 		p.forwarder.Store(&forwarder{pipeline: p, kept: make(map[uint64]keptCall)})
@@ -55,15 +63,17 @@ func (f *forwarder) take(call pb.Call, op *pb.Op, env *envelope) bool {
 	return true
 }
 
-// keep reports false if the call's number is in use, since the refusal of one call would then forward the other.
+// keep reports false if there is no space, or if the call's number is in use: the refusal of one call would then
+// forward the other.
 func (f *forwarder) keep(call pb.Call, env *envelope) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, used := f.kept[call.Number]
-	if !used {
-		f.kept[call.Number] = keptCall{bytes.Clone(call.Op), env.header, env.deadline}
+	if _, used := f.kept[call.Number]; used || f.keptBytes+len(call.Op) > keptBytesMax {
+		return false
 	}
-	return !used
+	f.kept[call.Number] = keptCall{bytes.Clone(call.Op), env.header, env.deadline}
+	f.keptBytes += len(call.Op)
+	return true
 }
 
 func (f *forwarder) newMessage(header *pb.Header, deadline time.Time) *forward.Message {
@@ -92,6 +102,7 @@ func (f *forwarder) forget(number uint64) (c keptCall, kept bool) {
 	defer f.mu.Unlock()
 	c, kept = f.kept[number]
 	delete(f.kept, number)
+	f.keptBytes -= len(c.op)
 	return c, kept
 }
 
