@@ -82,8 +82,12 @@ func (a *app) configureCommand() *cobra.Command {
 func parseSetting(name, value string) (setting, error) {
 	switch name {
 	case "eviction":
+		policy := client.Eviction(value)
+		if policy != client.EvictNone && policy != client.EvictLRU && policy != client.EvictTTL {
+			return nil, errors.New("expected none, lru or ttl")
+		}
 		return func(ctx context.Context, admin *client.Admin) (string, any, error) {
-			return "eviction " + value, map[string]string{name: value}, admin.SetEviction(ctx, client.Eviction(value))
+			return "eviction " + value, map[string]string{name: value}, admin.SetEviction(ctx, policy)
 		}, nil
 	case "balancer":
 		if value != "on" && value != "off" {

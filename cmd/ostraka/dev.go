@@ -33,7 +33,7 @@ Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exi
 happens, the others keep running and the command that restarts it is printed.
 
 With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory
-that is removed on exit. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
+that is removed on exit. Nodes that you add to the cluster are yours to start. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
 
 // devFlags are those of dev.
 type devFlags struct {
@@ -135,13 +135,17 @@ func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes
 	// A node that ends now would leave everybody waiting for it.
 	ctx, release := children.WhileAllRun(ctx)
 	defer release()
-	admin, err := client.NewAdmin(dev.Endpoints(nodes))
-	if err != nil {
-		return err
+	admins := make([]*client.Admin, len(nodes))
+	for i, n := range nodes {
+		admin, err := client.NewAdmin([]string{n.Address})
+		if err != nil {
+			return err
+		}
+		defer admin.Close()
+		admins[i] = admin
 	}
-	defer admin.Close()
 	if !layout.Bootstrapped {
-		if err := bootstrapDev(ctx, admin, layout, nodes); err != nil {
+		if err := bootstrapDev(ctx, admins[0], layout, nodes); err != nil {
 			return causeOf(ctx, err)
 		}
 		layout.Bootstrapped = true
@@ -150,9 +154,14 @@ func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes
 		}
 	}
 	for {
-		status, err := admin.Status(ctx)
-		if err == nil && ready(status, len(nodes)) {
-			return nil
+		status, err := newestStatus(ctx, admins)
+		if err == nil {
+			if notes, ok := ready(status, nodes); ok {
+				for _, note := range notes {
+					a.say("%s", note)
+				}
+				return nil
+			}
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -179,16 +188,45 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// ready: every node is up, and every shard has a leader.
-func ready(s *client.Status, nodes int) bool {
-	up := 0
+// newestStatus returns the status with the highest epoch, since a node that was removed knows only the past.
+func newestStatus(ctx context.Context, admins []*client.Admin) (newest *client.Status, _ error) {
+	for _, admin := range admins {
+		status, err := admin.Status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if newest == nil || status.Epoch > newest.Epoch {
+			newest = status
+		}
+	}
+	return newest, nil
+}
+
+// ready reports whether dev's own nodes are up and every shard has a leader. The cluster may have been changed since
+// dev created it: dev does not wait for nodes that were removed, nor for leaders while a node that was added is down.
+// The notes say so.
+func ready(s *client.Status, own []dev.Node) (notes []string, ok bool) {
+	complete := true
 	for _, n := range s.Nodes {
-		if n.State == "up" {
-			up++
+		switch isOwn := slices.ContainsFunc(own, func(o dev.Node) bool { return o.ID == n.ID }); {
+		case n.State == "up":
+		case n.State == "removed":
+			complete = false
+		case isOwn:
+			return nil, false
+		default:
+			complete = false
+			notes = append(notes, fmt.Sprintf("%s at %s is %s: it was added to this cluster, and dev does not start it",
+				n.ID, n.Address, n.State))
+		}
+	}
+	for _, o := range own {
+		if !slices.ContainsFunc(s.Nodes, func(n client.NodeStatus) bool { return n.ID == o.ID && n.State == "up" }) {
+			notes = append(notes, o.ID+" was removed from the cluster: it runs, but serves nothing")
 		}
 	}
 	leaderless := slices.ContainsFunc(s.Shards, func(sh client.ShardStatus) bool { return sh.Leader == "" })
-	return up == nodes && len(s.Shards) > 0 && !leaderless
+	return notes, !complete || len(s.Shards) > 0 && !leaderless
 }
 
 // printDev tells where the cluster is and what to do with it.
