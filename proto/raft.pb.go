@@ -241,6 +241,9 @@ type HelloResponse struct {
 	MemoryLimitBytes int64 `protobuf:"varint,6,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
 	// The caller was removed from the cluster.
 	CallerRemoved bool `protobuf:"varint,7,opt,name=caller_removed,json=callerRemoved,proto3" json:"caller_removed,omitempty"`
+	// The node's --bootstrap-expect (0: none) and its --peers.
+	Expect        uint32   `protobuf:"varint,8,opt,name=expect,proto3" json:"expect,omitempty"`
+	Peers         []string `protobuf:"bytes,9,rep,name=peers,proto3" json:"peers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +325,20 @@ func (x *HelloResponse) GetCallerRemoved() bool {
 		return x.CallerRemoved
 	}
 	return false
+}
+
+func (x *HelloResponse) GetExpect() uint32 {
+	if x != nil {
+		return x.Expect
+	}
+	return 0
+}
+
+func (x *HelloResponse) GetPeers() []string {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
 }
 
 // BootstrapPlan is everything that a cluster's first members must agree on.
@@ -2307,7 +2324,7 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12 \n" +
 	"\vincarnation\x18\x05 \x01(\x04R\vincarnation\x12$\n" +
 	"\x0etarget_node_id\x18\x06 \x01(\tR\ftargetNodeId\x12\x12\n" +
-	"\x04zone\x18\a \x01(\tR\x04zone\"\xbb\x02\n" +
+	"\x04zone\x18\a \x01(\tR\x04zone\"\xe9\x02\n" +
 	"\rHelloResponse\x12)\n" +
 	"\x04self\x18\x01 \x01(\v2\x15.ostraka.v1.HandshakeR\x04self\x12-\n" +
 	"\x04plan\x18\x02 \x01(\v2\x19.ostraka.v1.BootstrapPlanR\x04plan\x12)\n" +
@@ -2315,7 +2332,9 @@ const file_ostraka_v1_raft_proto_rawDesc = "" +
 	"\x05phase\x18\x04 \x01(\x0e2\x15.ostraka.v1.NodePhaseR\x05phase\x12#\n" +
 	"\raddress_fixed\x18\x05 \x01(\bR\faddressFixed\x12,\n" +
 	"\x12memory_limit_bytes\x18\x06 \x01(\x03R\x10memoryLimitBytes\x12%\n" +
-	"\x0ecaller_removed\x18\a \x01(\bR\rcallerRemoved\"\xca\x02\n" +
+	"\x0ecaller_removed\x18\a \x01(\bR\rcallerRemoved\x12\x16\n" +
+	"\x06expect\x18\b \x01(\rR\x06expect\x12\x14\n" +
+	"\x05peers\x18\t \x03(\tR\x05peers\"\xca\x02\n" +
 	"\rBootstrapPlan\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +

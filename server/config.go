@@ -31,9 +31,12 @@ type Config struct {
 	// Advertise is where others reach this node. Default: the address given to bootstrap, until Listen
 	// changes, and then Listen, which must name a host.
 	Advertise string
-	// Peers are addresses of other nodes. They are needed only when all addresses of a cluster have changed since
-	// this node last ran.
+	// Peers are addresses of other nodes. They are needed with BootstrapExpect, and when all addresses of a cluster
+	// have changed since this node last ran.
 	Peers []string
+	// BootstrapExpect makes a blank node form a cluster with its Peers, once all of them answer, are blank, and have
+	// the same value. It is the least number of nodes, this one included. 0: wait for a bootstrap. A member ignores it.
+	BootstrapExpect int
 	// Join are addresses of nodes of a running cluster. A blank node asks them to add it, until it is a member. For a
 	// member they count as Peers.
 	Join []string
@@ -135,6 +138,10 @@ func (c Config) withDefaults() (Config, error) {
 			return c, err
 		}
 	}
+	if c.BootstrapExpect > 1 && len(c.Peers) == 0 {
+		return c, fmt.Errorf("%w: bootstrap-expect %d needs --peers with the addresses of the other nodes", ErrConfig,
+			c.BootstrapExpect)
+	}
 	for _, p := range c.Join {
 		if err := identity.CheckReachable("join", p); err != nil {
 			return c, err
@@ -221,6 +228,7 @@ func (c Config) withDefaults() (Config, error) {
 func (c *Config) checkNumbers() error {
 	return cmp.Or(
 		notNegative("drain-timeout", c.DrainTimeout),
+		notNegative("bootstrap-expect", c.BootstrapExpect),
 		inRange("verify-share", c.Verify.Share, 1, 100),
 		inRange("expiry-share", c.Reaping.Share, 1, 100),
 		inRange("Timing.LeaderLease", c.Timing.LeaderLease, 5*time.Millisecond,

@@ -58,7 +58,7 @@ func (n *Node) controlConfig() control.Config {
 	c := &n.cfg
 	return control.Config{
 		ID: shard.NodeID(c.ID), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Peers: c.Peers, Join: c.Join,
-		Promise: c.promise(), Dial: c.Dial, Logger: c.Logger, Fatal: c.Fatal,
+		Expect: c.BootstrapExpect, Promise: c.promise(), Dial: c.Dial, Logger: c.Logger, Fatal: c.Fatal,
 		Storage: storage.Config{Dir: c.DataDir, FS: c.FS, Memory: c.Memory, SegmentBytes: c.SegmentBytes,
 			StallMax: c.stallMax, Sync: syncModes[c.Sync]},
 		Host: raftfsm.Config{Clock: c.Clock, HistoryBytes: c.WatchHistoryBytes, Timing: c.Timing, Proposer: c.Proposer,

@@ -7,8 +7,9 @@ import (
 	"github.com/ostraka-db/ostraka/server"
 )
 
-const serverLong = `Runs one node. A new node waits until "ostraka cluster bootstrap" makes it part of a cluster. A
-member resumes from its data directory, which holds its identity and all of its durable state.
+const serverLong = `Runs one node. A new node forms a cluster with --bootstrap-expect, joins one with --join, or else
+waits for "ostraka cluster bootstrap" or "ostraka cluster add-node". A member resumes from its data directory, which
+holds its identity and all of its durable state.
 
 The first SIGTERM or SIGINT transfers leadership, drains running requests and exits with 0. A second one exits at once
 with 1. No acknowledged write is lost either way.
@@ -24,6 +25,8 @@ func (a *app) serverCommand() *cobra.Command {
 		Short: "Run a node",
 		Long:  serverLong,
 		Example: `  ostraka server --id n1 --data-dir /var/lib/ostraka --listen 10.0.0.1:7400
+  ostraka server --id n1 --data-dir /data --listen db1:7400 --bootstrap-expect 3 --peers db1:7400,db2:7400,db3:7400
+  ostraka server --id n4 --data-dir /data --listen db4:7400 --join db1:7400
   ostraka server --config /etc/ostraka.toml --max-memory 4GiB
   OSTRAKA_ID=n1 ostraka server --data-dir /data --listen 0.0.0.0:7400 --advertise node-1.example.net:7400`,
 		Args: cobra.NoArgs,
@@ -60,7 +63,11 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 		"`host:port` at which others reach this node "+
 			"(default the address given to bootstrap, or --listen once it changes)")
 	flags.StringSliceVar(&cfg.Peers, "peers", nil,
-		"`addresses` of other nodes; needed only when every address in the cluster has changed")
+		"`addresses` of other nodes; needed with --bootstrap-expect, or when every address in the cluster has changed")
+	flags.IntVar(&cfg.BootstrapExpect, "bootstrap-expect", 0, "form a new cluster with the nodes of --peers, "+
+		"once all of them run with this flag and are at least this many; ignored by a member")
+	flags.StringSliceVar(&cfg.Join, "join", nil,
+		"`addresses` of nodes of a running cluster; a new node asks them to add it")
 	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
 	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve /metrics, /livez and /readyz on")
 	flags.BoolVar(&cfg.PProf, "pprof", false, "serve Go profiles under /debug/pprof/ on --http-listen")

@@ -11,8 +11,9 @@
 // before the first replica starts. From then on no replica of the node is bootstrapped again: one that lost its data
 // must not vote under its old ID.
 //
-// A Node has up to four goroutines, which Close joins: keepBook saves addresses, discover finds peers, followMeta
-// reports readiness, and keepReplicas starts and wipes replicas. forward.go is the one way to the meta leader.
+// A Node has up to five goroutines, which Close joins: keepBook saves addresses, discover finds peers, formCluster
+// bootstraps without a command, followMeta reports readiness, and keepReplicas starts and wipes replicas.
+// forward.go is the one way to the meta leader.
 //
 // Start reading at node.go, then bootstrap.go.
 package control
@@ -44,6 +45,8 @@ type Config struct {
 	// Listen, Advertise, Zone, Peers and Join are as in server.Config.
 	Listen, Advertise, Zone string
 	Peers, Join             []string
+	// Expect is server.Config.BootstrapExpect.
+	Expect int
 	// Promise is transport.Config.Promise.
 	Promise time.Duration
 	// Storage and Host are templates: the Node adds its ID, Logger, Fatal and what depends on its cluster.
@@ -90,6 +93,8 @@ type Node struct {
 
 	// blanks are members of the cluster that were found without their data.
 	blanks blankNodes
+	// greetedByMember is when this node was last greeted by a member of a cluster that it is not in.
+	greetedByMember atomic.Pointer[time.Time]
 	// duplicate is the address of another process that the cluster takes for this node; nil: there is none.
 	duplicate atomic.Pointer[string]
 	// These limit messages that would be repeated at every attempt.
@@ -194,6 +199,9 @@ func (n *Node) Start() error {
 		return err
 	}
 	n.background.Go(n.discover)
+	if n.cfg.Expect > 0 {
+		n.background.Go(n.formCluster)
+	}
 	return nil
 }
 
@@ -213,8 +221,11 @@ func (n *Node) resume() error {
 			n.cfg.Logger.Info("asking to join a cluster", "at", n.cfg.Join, "address", n.advertisedAddress())
 			return nil
 		}
-		n.cfg.Logger.Info(reqerr.ErrNotBootstrapped.Error(),
-			"id", n.cfg.ID, "address", n.advertisedAddress())
+		message := reqerr.ErrNotBootstrapped.Error()
+		if n.cfg.Expect > 0 || len(n.cfg.Join) > 0 {
+			message = "this node belongs to no cluster yet, and is contacting its peers"
+		}
+		n.cfg.Logger.Info(message, "id", n.cfg.ID, "address", n.advertisedAddress())
 		return nil
 	case identity.Adopting:
 		n.cfg.Logger.Warn(reqerr.ErrBootstrapUnfinished.Error(), "cluster", id.ClusterID)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -48,6 +49,8 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 		s.node.noteDuplicate(from)
 		s.node.meetStranger(from)
 		s.node.book.learn(shard.NodeID(from.GetNodeId()), from.GetAddress(), from.GetIncarnation())
+	default:
+		s.node.greetedByMember.Store(new(time.Now()))
 	}
 	return s.node.helloAnswer(), nil
 }
@@ -56,7 +59,8 @@ func (s *raftService) Hello(_ context.Context, from *ostrakapb.Handshake) (*ostr
 func (n *Node) helloAnswer() *ostrakapb.HelloResponse {
 	id := n.identity.Load()
 	answer := &ostrakapb.HelloResponse{Self: n.handshake(""), Plan: id.Plan(), Phase: id.Phase.Proto(),
-		AddressFixed: n.cfg.Advertise != "", MemoryLimitBytes: n.cfg.Host.MaxMemory}
+		AddressFixed: n.cfg.Advertise != "", MemoryLimitBytes: n.cfg.Host.MaxMemory,
+		Expect: uint32(n.cfg.Expect), Peers: n.cfg.Peers}
 	for id, e := range n.book.snapshot() {
 		answer.Nodes = append(answer.Nodes,
 			&ostrakapb.MapNode{Id: string(id), Address: e.Address, Incarnation: e.Incarnation})
