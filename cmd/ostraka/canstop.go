@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 func (a *app) canStopCommand() *cobra.Command {
@@ -56,7 +55,7 @@ func describeStop(check client.StopCheck) string {
 	lines := []string{check.Node + " cannot be stopped now:"}
 	for _, g := range check.Groups {
 		name := fmt.Sprint("shard ", g.Shard)
-		if g.Shard == shard.MetaGroup {
+		if g.Shard == 0 {
 			name = "meta group"
 		}
 		lines = append(lines, fmt.Sprintf("  %s: %s", name, g.Reason))

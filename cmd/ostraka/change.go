@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 // jobHelp ends the help of every command that starts a job.
@@ -83,7 +81,7 @@ can. It is refused if a node would pass its memory limit.` + jobHelp,
 
 func (a *app) moveCommand() *cobra.Command {
 	var slots string
-	var to int64
+	var move client.MoveSlots
 	cmd := &cobra.Command{
 		Use:   "move --slots A-B --to-shard N",
 		Short: "Move slots to another shard",
@@ -94,11 +92,11 @@ node would pass its memory limit.` + jobHelp,
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&slots, "slots", "", "one slot or a `range` of slots, from 0 to 16383")
-	cmd.Flags().Int64Var(&to, "to-shard", 0, "`id` of the shard that gets them")
+	cmd.Flags().Uint32Var((*uint32)(&move.To), "to-shard", 0, "`id` of the shard that gets them")
 	return a.changeCommand(cmd, func([]string) (client.ClusterChange, error) {
-		r, err := parseSlots(slots)
-		return client.MoveSlots{Slots: r, To: shard.ID(to)},
-			cmp.Or(required(cmd, "slots", "to-shard"), err, inRange("to-shard", to, 1, math.MaxUint32))
+		var err error
+		move.Slots.From, move.Slots.To, err = parseSlots(slots)
+		return move, cmp.Or(required(cmd, "slots", "to-shard"), err)
 	})
 }
 
@@ -112,19 +110,20 @@ func required(cmd *cobra.Command, flags ...string) error {
 	return nil
 }
 
-// parseSlots reads "7" or "0-5460", as the status prints them.
-func parseSlots(text string) (shard.Range, error) {
+const lastSlot = 16383
+
+// parseSlots reads "7" or "0-5460", as the status prints them, into [from, to).
+func parseSlots(text string) (from, to uint16, _ error) {
 	a, b, isRange := strings.Cut(text, "-")
 	if !isRange {
 		b = a
 	}
 	first, errFirst := strconv.ParseUint(strings.TrimSpace(a), 10, 16)
 	last, errLast := strconv.ParseUint(strings.TrimSpace(b), 10, 16)
-	if errFirst != nil || errLast != nil || first > last || last >= shard.SlotCount {
-		return shard.Range{}, usagef("--slots %q: expected a slot or a range A-B, with 0 <= A <= B <= %d", text,
-			shard.SlotCount-1)
+	if errFirst != nil || errLast != nil || first > last || last > lastSlot {
+		return 0, 0, usagef("--slots %q: expected a slot or a range A-B, with 0 <= A <= B <= %d", text, lastSlot)
 	}
-	return shard.Range{From: uint16(first), To: uint16(last + 1)}, nil
+	return uint16(first), uint16(last + 1), nil
 }
 
 // changeCommand completes a command that starts a job.

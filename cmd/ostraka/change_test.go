@@ -23,7 +23,7 @@ func TestChangesRefuseBadArguments(t *testing.T) {
 		"move --slots 5-4 --to-shard 2":          "0 <= A <= B <= 16383",
 		"move --slots 0-16384 --to-shard 2":      "0 <= A <= B <= 16383",
 		"move --slots 1,2 --to-shard 2":          "expected a slot or a range",
-		"move --slots 1-2 --to-shard 4294967298": "--to-shard must be between",
+		"move --slots 1-2 --to-shard 4294967298": "out of range",
 		"set replicas 8":                         "from 1 to 7",
 		"set balancer yes":                       "expected on or off",
 		"set bandwidth 5M":                       "expected a size",
@@ -42,8 +42,8 @@ func TestChangesRefuseBadArguments(t *testing.T) {
 
 func TestSlotRangesIncludeBothEnds(t *testing.T) {
 	for text, want := range map[string]shard.Range{"7": {From: 7, To: 8}, "0-16383": {From: 0, To: 16384}} {
-		if got, err := parseSlots(text); err != nil || got != want {
-			t.Errorf("%s: got %+v, %v", text, got, err)
+		if from, to, err := parseSlots(text); err != nil || from != want.From || to != want.To {
+			t.Errorf("%s: got [%d, %d), %v", text, from, to, err)
 		}
 	}
 }
