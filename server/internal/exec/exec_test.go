@@ -148,7 +148,7 @@ func TestAuthorizerSeesEveryKeyOfARequest(t *testing.T) {
 	want("range {t}a{t}b")
 	call.Position(ctx, exec.Route{Shard: 1}, [][]byte{a})
 	want("read {t}a", "shard")
-	stream, err := call.OpenWatch(1)
+	stream, err := call.OpenWatch(1, "")
 	if err != nil {
 		t.Fatal(err)
 	}

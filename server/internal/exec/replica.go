@@ -16,7 +16,6 @@ type Replica interface {
 	Write(ctx context.Context, op *store.Op, session raftfsm.Session) (store.Result, error)
 	Submit(writes []*raftfsm.Write) (accepted int, err error)
 	SessionTime() store.Time
-	SlotsState() raftfsm.SlotsState
 	Open(ctx context.Context, d raftfsm.Demand) (Reader, error)
 	Position(ctx context.Context) (store.Position, error)
 	NoteUse(keys [][]byte)

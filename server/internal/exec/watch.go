@@ -1,9 +1,11 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -46,6 +48,22 @@ func (c *Call) Position(ctx context.Context, route Route, used [][]byte) (at sto
 	return at, c.cfg.Node.Eviction() == raftfsm.EvictLRU, nil
 }
 
+// PositionErrorWithoutMarkers turns an error of Position into the one for a caller whose watch cannot follow moves.
+//
+// Such a caller has chosen the shards to watch by the map of its epoch. After a retryable error it would fetch a newer
+// map and retry for the same shards, and so silently miss the keys of one that it did not know. If there may be such
+// a shard, the error must be final.
+func (c *Call) PositionErrorWithoutMarkers(route Route, err error) error {
+	m := c.newestMap()
+	unknown := func(s shard.Shard) bool { return s.SlotsEpoch > route.Epoch || s.SlotsEpoch == 0 && len(s.Ranges) == 0 }
+	if route.Epoch != 0 && route.Epoch < m.Epoch() && slices.ContainsFunc(m.Shards(), unknown) {
+		return reqerr.AtShard(route.Shard, watch.ErrSlotsMoved)
+	}
+	return err
+}
+
+func (c *Call) newestMap() *shard.Map { return cmp.Or(c.cfg.Node.Map(), c.routes) }
+
 // WatchStream is a watch.Stream whose watches pass the request path.
 type WatchStream struct {
 	*watch.Stream
@@ -53,13 +71,14 @@ type WatchStream struct {
 	shard shard.ID
 }
 
-// OpenWatch returns a stream for watches of a shard, which any replica can serve. The caller must close it.
-func (c *Call) OpenWatch(id shard.ID) (*WatchStream, error) {
+// OpenWatch returns a stream for watches of a shard, which any replica can serve. address tells the client's connection
+// from others. The caller must close the stream.
+func (c *Call) OpenWatch(id shard.ID, address string) (*WatchStream, error) {
 	to, err := c.prepare(&request{shard: id, access: Access{Scope: ScopeShard}})
 	if err != nil {
 		return nil, err
 	}
-	stream, err := c.cfg.Watches.Open(id, to.replica)
+	stream, err := c.cfg.Watches.Open(id, to.replica, watch.Client{Address: address, Map: c.newestMap})
 	if err != nil {
 		return nil, err
 	}

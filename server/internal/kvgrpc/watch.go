@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
@@ -27,6 +28,9 @@ func (s *Service) Position(ctx context.Context, r *pb.PositionRequest) (*pb.Posi
 	route := exec.Route{Epoch: shard.Epoch(r.GetEpoch()), Shard: shard.ID(r.GetShard())}
 	at, lru, err := call.Position(ctx, route, r.GetUsedKeys())
 	if err != nil {
+		if !r.GetMarkers() {
+			err = call.PositionErrorWithoutMarkers(route, err)
+		}
 		return forwardOrFail[pb.PositionResponse](ctx, s, r, r.GetEpoch(), err)
 	}
 	return &pb.PositionResponse{Position: encodePosition(at), CountsUse: lru}, nil
@@ -46,8 +50,15 @@ func (s *Service) Watch(stream watchStream) error {
 	if err != nil {
 		return err
 	}
-	watches, err := call.OpenWatch(shard.ID(first.GetShard()))
-	if err != nil && s.forwards(ctx, 0, err) { // shard 0, the whole cluster, is refused like any that is not here
+	var address string
+	if from, ok := peer.FromContext(ctx); ok {
+		address = from.Addr.String()
+	}
+	watches, err := call.OpenWatch(shard.ID(first.GetShard()), address)
+	// Shard 0, the whole cluster, is refused like any that is not here. A Watch has no epoch, but a caller that names
+	// both cluster and shard routes by a map, and must be told that it is stale.
+	hasMap := first.GetShard() != 0 && callerOf(ctx).ClusterID != ""
+	if err != nil && !hasMap && s.forwards(ctx, 0, err) {
 		return s.cfg.Router.Watch(ctx, first, stream)
 	}
 	if err != nil {
@@ -84,7 +95,8 @@ func handleWatchRequest(ctx context.Context, watches *exec.WatchStream, r *pb.Wa
 	}
 	for _, c := range r.GetCreate() {
 		spec := watch.Spec{Number: c.GetWatch(), Start: c.GetStart(), End: c.GetEnd(), Credit: c.GetCredit(),
-			After: decodePosition(c.GetBehind()), Previous: c.GetPrevious(), KeysOnly: c.GetWithoutValues()}
+			After: decodePosition(c.GetBehind()), Previous: c.GetPrevious(), KeysOnly: c.GetWithoutValues(),
+			Markers: c.GetMarkers()}
 		if err := watches.Create(ctx, spec); err != nil {
 			return err
 		}
@@ -135,8 +147,8 @@ func (s *watchSink) Flush() error {
 }
 
 func (s *watchSink) Progress(p watch.Progress) error {
-	return s.stream.Send(&pb.WatchResponse{Progress: &pb.WatchProgress{
-		Position: encodePosition(p.Position), Except: p.Except, Creates: p.Creates, LeaderNode: string(p.Leader)}})
+	return s.stream.Send(&pb.WatchResponse{Progress: &pb.WatchProgress{Position: encodePosition(p.Position),
+		Except: p.Except, Creates: p.Creates, LeaderNode: string(p.Leader), Epoch: uint64(p.Epoch)}})
 }
 
 func decodePosition(p *pb.Position) store.Position {
@@ -155,6 +167,9 @@ var changeKinds = [...]pb.ChangeKind{
 
 // encodeChange copies a change, with one allocation for the messages and one for all bytes.
 func encodeChange(c *store.Change) *pb.Change {
+	if c.Kind == store.ChangeMarker {
+		return encodeMarker(c)
+	}
 	var m struct {
 		change   pb.Change
 		position pb.Position
@@ -173,4 +188,14 @@ func encodeChange(c *store.Change) *pb.Change {
 		m.change.TtlMs = int64(max(c.ExpiresAt-c.Time, 1))
 	}
 	return &m.change
+}
+
+func encodeMarker(c *store.Change) *pb.Change {
+	marker := watch.MarkerOf(c)
+	m := &pb.SlotMarker{Arrived: marker.Arrived, Peer: uint32(marker.Peer), PeerVersion: uint64(marker.PeerVersion)}
+	for _, r := range marker.Ranges {
+		m.Ranges = append(m.Ranges, &pb.SlotRange{From: uint32(r.From), To: uint32(r.To)})
+	}
+	return &pb.Change{Kind: pb.ChangeKind_CHANGE_KIND_MARKER, Position: encodePosition(c.Position),
+		TimeMs: int64(c.Time), Marker: m}
 }

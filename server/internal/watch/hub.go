@@ -112,6 +112,8 @@ func (h *hub) run() {
 				return
 			}
 		case <-h.changes.Ended:
+			for h.step() { // see Stream.finish
+			}
 			h.end(raftfsm.ErrStopped)
 			return
 		case <-h.quit:
@@ -126,7 +128,7 @@ func (h *hub) end(err error) {
 	defer h.mu.Unlock()
 	h.err = reqerr.AtShard(h.shard, err)
 	for s := range h.streams {
-		s.Stop(h.err)
+		s.finish(h.err)
 	}
 }
 
@@ -219,20 +221,20 @@ func (h *hub) removeLocked(w *watch) {
 	w.state, w.queue = gone, nil
 }
 
-// compact ends a watch whose next change the history has dropped.
-func (h *hub) compact(w *watch) {
+// compact ends a watch whose next change the history has dropped, or is a marker that it cannot follow.
+func (h *hub) compact(w *watch, why error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if w.state != gone {
 		h.removeLocked(w)
-		h.compactLocked(w)
+		w.stream.compacted(w, why)
 	}
 }
 
-// compactLocked is compact for a watch that is in no index.
+// compactLocked ends a watch that is in no index, and whose next change the history has dropped.
 func (h *hub) compactLocked(w *watch) {
 	w.state, w.queue = gone, nil
-	w.stream.compacted(w)
+	w.stream.compacted(w, store.ErrCompacted)
 }
 
 // step matches one slice of new changes and one slice of the catch-up pass. It reports whether work is left.
@@ -267,7 +269,11 @@ func (h *hub) matchLocked(x *index, from uint64) (uint64, error) {
 		if inPass && offset >= h.cursor {
 			return false
 		}
-		h.matched = x.match(c.Key, h.matched[:0])
+		if c.Kind == store.ChangeMarker {
+			h.matched = x.matchMarker(MarkerOf(c), h.matched[:0])
+		} else {
+			h.matched = x.match(c.Key, h.matched[:0])
+		}
 		for _, w := range h.matched {
 			if !c.Position.After(w.after) || inPass && offset < w.from {
 				continue

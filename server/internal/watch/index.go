@@ -75,16 +75,21 @@ func (x *index) match(key []byte, to []*watch) []*watch {
 	return x.ranges.match(key, to)
 }
 
-// drain takes all watches out and calls fn for each.
-func (x *index) drain(fn func(*watch)) {
-	keys, ranges := x.keys, x.ranges
-	*x = index{}
-	for _, same := range keys {
+// each calls fn for all watches.
+func (x *index) each(fn func(*watch)) {
+	for _, same := range x.keys {
 		for _, w := range same {
 			fn(w)
 		}
 	}
-	ranges.each(func(w *watch) {
+	x.ranges.each(fn)
+}
+
+// drain takes all watches out and calls fn for each.
+func (x *index) drain(fn func(*watch)) {
+	all := *x
+	*x = index{}
+	all.each(func(w *watch) {
 		w.node = indexNode{}
 		fn(w)
 	})

@@ -33,8 +33,11 @@ const (
 // Stream carries one client's watches of one shard. One goroutine calls Run and then Close. Another one may call the
 // other methods, also after Close.
 type Stream struct {
-	hub  *hub
-	hubs *Hubs
+	hub    *hub
+	hubs   *Hubs
+	source Source
+	client Client
+	serial uint64 // unique on the node
 	// wake holds a token when Run has work.
 	wake chan struct{}
 
@@ -56,19 +59,20 @@ type Stream struct {
 	endsTaken sync.Cond
 	// progressDue means that the position which the client awaits is reached.
 	progressDue bool
-	// stopped makes Run return err.
-	stopped bool
-	err     error
-	closed  bool
+	// stopped makes Run return err. So does finishing, once no watch is ready.
+	stopped, finishing bool
+	err                error
+	closed             bool
 }
 
 // Open returns a stream without watches. The caller must close it.
-func (hs *Hubs) Open(id shard.ID, source Source) (*Stream, error) {
+func (hs *Hubs) Open(id shard.ID, source Source, client Client) (*Stream, error) {
 	h, err := hs.acquire(id, source)
 	if err != nil {
 		return nil, err
 	}
-	s := &Stream{hub: h, hubs: hs, wake: make(chan struct{}, 1), watches: make(map[uint64]*watch)}
+	s := &Stream{hub: h, hubs: hs, source: source, client: client, serial: hs.serial.Add(1),
+		wake: make(chan struct{}, 1), watches: make(map[uint64]*watch)}
 	s.endsTaken.L = &s.mu
 	h.attach(s)
 	return s, nil
@@ -99,6 +103,17 @@ func (s *Stream) Stop(err error) {
 	signal(s.wake)
 }
 
+// finish is Stop, after all that can be sent and a last Progress. If the replica has moved to another node, the history
+// there begins at a snapshot, which the position of an earlier heartbeat may not reach.
+func (s *Stream) finish(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.stopped {
+		s.finishing, s.err = true, err
+	}
+	signal(s.wake)
+}
+
 // Applied returns the position up to which the replica has applied changes.
 func (s *Stream) Applied() store.Position {
 	_, at := s.hub.changes.End()
@@ -111,19 +126,23 @@ func (s *Stream) Create(spec Spec) error {
 	n := len(spec.Start)
 	w := &watch{number: spec.Number, serial: s.hubs.serial.Add(1), stream: s, start: spec.Start, end: spec.End,
 		single:   n > 0 && len(spec.End) == n+1 && spec.End[n] == 0 && bytes.Equal(spec.End[:n], spec.Start),
-		previous: spec.Previous, keysOnly: spec.KeysOnly, after: spec.After, credit: spec.Credit}
+		previous: spec.Previous, keysOnly: spec.KeysOnly, markers: spec.Markers, after: spec.After, credit: spec.Credit}
 	if err := s.hubs.reserve(w); err != nil {
-		s.finishCreate(s.end(w.number, err, nil))
+		s.finishCreate(s.end(w.number, err))
 		return nil
 	}
 	if added, err := s.register(w); !added {
 		s.hubs.unreserve(w)
 		return err
 	}
-	if err := s.hub.add(w); err != nil {
+	err := ErrSlotsMoved
+	if !s.misplaced(w) {
+		err = s.hub.add(w)
+	}
+	if err != nil {
 		s.unregister(w.number)
 		s.hubs.compacted.Add(1)
-		s.finishCreate(s.end(w.number, err, new(s.Applied())))
+		s.finishCreate(s.compactedEnd(w, err))
 		return nil
 	}
 	if closed := s.finishCreate(); closed { // Close may have missed it
@@ -135,7 +154,7 @@ func (s *Stream) Create(spec Spec) error {
 // Reject answers a request for a watch with an End.
 func (s *Stream) Reject(number uint64, err error) {
 	s.waitForBacklog()
-	s.finishCreate(s.end(number, err, nil))
+	s.finishCreate(s.end(number, err))
 }
 
 // waitForBacklog keeps a client that reads nothing from piling up ends. It waits rather than fails because installing
@@ -160,8 +179,14 @@ func (s *Stream) finishCreate(ends ...End) (closed bool) {
 	return s.closed
 }
 
-func (s *Stream) end(number uint64, err error, restart *store.Position) End {
-	return End{Watch: number, Err: reqerr.AtShard(s.hub.shard, err), Restart: restart}
+func (s *Stream) end(number uint64, err error) End {
+	return End{Watch: number, Err: reqerr.AtShard(s.hub.shard, err)}
+}
+
+func (s *Stream) compactedEnd(w *watch, err error) End {
+	end := s.end(w.number, err)
+	end.Restart, end.needsMap = new(s.Applied()), !w.markers
+	return end
 }
 
 func (s *Stream) register(w *watch) (added bool, err error) {
@@ -225,9 +250,9 @@ func (s *Stream) reached() {
 	signal(s.wake)
 }
 
-// compacted is called by the hub for a watch that it has ended because the history dropped changes that it needs.
-func (s *Stream) compacted(w *watch) {
-	end := s.end(w.number, store.ErrCompacted, new(s.Applied()))
+// compacted is called by the hub for a watch that it has ended with an error that wraps store.ErrCompacted.
+func (s *Stream) compacted(w *watch, why error) {
+	end := s.compactedEnd(w, why)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.watches[w.number] != w {
@@ -262,12 +287,16 @@ func (s *Stream) Run(ctx context.Context, sink Sink, draining <-chan struct{}) e
 	ticker := time.NewTicker(Heartbeat)
 	defer ticker.Stop()
 	for {
-		w, ends, stopped := s.next()
+		stopped, finishing, why := s.stopping()
+		w, ends := s.next()
 		if stopped {
-			return errors.Join(s.flush(sink), s.err)
+			return errors.Join(s.flush(sink), why)
 		}
 		if err := s.deliver(sink, w, ends); err != nil {
 			return err
+		}
+		if finishing && w == nil {
+			return errors.Join(sink.Progress(s.progress()), why)
 		}
 		if s.size > 0 { // the message has space left, and no Progress may overtake it
 			continue
@@ -282,7 +311,7 @@ func (s *Stream) Run(ctx context.Context, sink Sink, draining <-chan struct{}) e
 				return err
 			}
 		case <-draining:
-			return reqerr.ErrDraining
+			return errors.Join(sink.Progress(s.progress()), reqerr.ErrDraining)
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-wake:
@@ -290,8 +319,14 @@ func (s *Stream) Run(ctx context.Context, sink Sink, draining <-chan struct{}) e
 	}
 }
 
+func (s *Stream) stopping() (stopped, finishing bool, why error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stopped, s.finishing, s.err
+}
+
 // next takes the unsent ends and the watch whose turn it is, if any.
-func (s *Stream) next() (w *watch, ends []End, stopped bool) {
+func (s *Stream) next() (w *watch, ends []End) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ends, s.ends = s.ends, nil
@@ -302,13 +337,13 @@ func (s *Stream) next() (w *watch, ends []End, stopped bool) {
 		s.ready = s.ready[1:]
 		w.scheduled = false
 	}
-	return w, ends, s.stopped
+	return w, ends
 }
 
 // deliver adds ends and a turn of w to the message, and sends it if it is full or no watch is ready.
 func (s *Stream) deliver(sink Sink, w *watch, ends []End) error {
 	for _, end := range ends {
-		sink.End(end)
+		sink.End(s.checkRestart(end))
 		s.size += endBytes
 	}
 	if w != nil {
@@ -353,13 +388,19 @@ func (s *Stream) turn(sink Sink, w *watch) {
 		if sent > 0 && (used >= credit || s.size >= messageBytes) {
 			break
 		}
+		moved := false
 		_, err := s.hub.changes.Read(offset, 1, func(_ uint64, c *store.Change) bool {
-			used += int64(s.emit(sink, w, c))
-			sent++
+			if moved = c.Kind == store.ChangeMarker && !w.markers; !moved {
+				used += int64(s.emit(sink, w, c))
+				sent++
+			}
 			return true
 		})
+		if moved {
+			err = ErrSlotsMoved
+		}
 		if err != nil {
-			s.hub.compact(w)
+			s.hub.compact(w, err)
 			break
 		}
 	}
@@ -378,6 +419,11 @@ func (s *Stream) turn(sink Sink, w *watch) {
 
 // emit passes on the parts of a change that the watch asked for, and returns their cost in credit.
 func (s *Stream) emit(sink Sink, w *watch, c *store.Change) (cost int) {
+	if c.Kind == store.ChangeMarker {
+		sink.Change(w.number, c)
+		s.size += len(c.Value) + changeOverhead
+		return changeOverhead
+	}
 	s.change = *c
 	if w.keysOnly {
 		s.change.Value = nil
@@ -401,7 +447,7 @@ func (s *Stream) progress() Progress {
 	}
 	s.mu.Unlock()
 	p.Position, p.Except = s.hub.progress(watches, p.Except)
-	p.Leader = s.hub.leader()
+	p.Leader, p.Epoch = s.hub.leader(), s.client.Map().Epoch()
 	return p
 }
 

@@ -26,6 +26,8 @@ func (s testSource) Changes() (raftfsm.Changes, error) {
 }
 func (s testSource) Leader() shard.NodeID { return "n1" }
 
+func (s testSource) SlotsState() raftfsm.SlotsState { return raftfsm.SlotsState{} }
+
 func (s testSource) write() {
 	s.store.Apply(0, &store.Op{Kind: store.OpSet, Key: []byte("k")})
 	s.history.Publish()
@@ -36,7 +38,8 @@ func open(t *testing.T) (*Stream, testSource) {
 	source := testSource{store.New(store.DefaultLimits()), store.NewHistory(1 << 20)}
 	source.store.Own(0)
 	source.store.KeepHistory(source.history)
-	s, err := NewHubs(Limits{WatchesMax: 1 << 16, BytesMax: 64 << 20}, func(f func()) { go f() }).Open(1, source)
+	hubs := NewHubs(Limits{WatchesMax: 1 << 16, BytesMax: 64 << 20}, func(f func()) { go f() })
+	s, err := hubs.Open(1, source, Client{Map: func() *shard.Map { return new(shard.Map) }})
 	if err != nil {
 		t.Fatal(err)
 	}

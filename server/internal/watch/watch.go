@@ -9,12 +9,14 @@
 // Writes never wait for watches. A watch holds only offsets into the replica's history, and ends with
 // store.ErrCompacted once the history has dropped a change that it needs.
 //
-// Start with stream.go for a client's side, and hub.go for a shard's.
+// Start with stream.go for a client's side, and hub.go for a shard's. marker.go deals with slots that move.
 package watch
 
 import (
 	"sync"
 	"sync/atomic"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
@@ -32,6 +34,8 @@ type Spec struct {
 	After store.Position
 	// Previous adds the previous value to each change. KeysOnly leaves out the new value.
 	Previous, KeysOnly bool
+	// Markers asks for a store.ChangeMarker wherever slots move. Without them, a move of the watch's keys ends it.
+	Markers bool
 	// Credit is how many bytes may be delivered before the client grants more.
 	Credit int64
 }
@@ -54,6 +58,9 @@ type End struct {
 	Err   error
 	// Restart is set with store.ErrCompacted: a position from which this replica can serve a new watch.
 	Restart *store.Position
+
+	// needsMap means that Restart is safe only for a client with a current map.
+	needsMap bool
 }
 
 // Progress promises that every change up to Position was sent to the first Creates watches of the stream, other than
@@ -64,6 +71,16 @@ type Progress struct {
 	Creates  uint64
 	// Leader is the node that the replica believes to lead the shard. It sees changes first.
 	Leader shard.NodeID
+	// Epoch is that of the node's map.
+	Epoch shard.Epoch
+}
+
+// Client describes the other end of a stream.
+type Client struct {
+	// Address tells its connection from others.
+	Address string
+	// Map returns the newest map that it could fetch from this node.
+	Map func() *shard.Map
 }
 
 // Source is a shard's replica on this node.
@@ -71,6 +88,7 @@ type Source interface {
 	Changes() (raftfsm.Changes, error)
 	// Leader is the node that the replica believes to lead; empty if it knows none.
 	Leader() shard.NodeID
+	SlotsState() raftfsm.SlotsState
 }
 
 // Limits bound the watches of a node.
@@ -90,6 +108,7 @@ type Hubs struct {
 	serial                      atomic.Uint64
 	watches, bytes              atomic.Int64
 	changes, compacted, refused atomic.Uint64
+	refreshes                   *lru.Cache[refreshKey, refresh]
 
 	mu   sync.Mutex
 	hubs map[shard.ID]*hub
@@ -97,7 +116,8 @@ type Hubs struct {
 
 // NewHubs returns an empty set. spawn starts a goroutine that the node joins when it stops.
 func NewHubs(limits Limits, spawn func(func())) *Hubs {
-	return &Hubs{limits: limits, spawn: spawn, hubs: make(map[shard.ID]*hub)}
+	refreshes, _ := lru.New[refreshKey, refresh](refreshesMax) // fails only for a size below 1
+	return &Hubs{limits: limits, spawn: spawn, refreshes: refreshes, hubs: make(map[shard.ID]*hub)}
 }
 
 // Stats are the figures of a node's watches.
@@ -176,6 +196,7 @@ type watch struct {
 	single   bool   // start is the only key in the range
 	previous bool
 	keysOnly bool
+	markers  bool
 	after    store.Position
 
 	// Guarded by hub.mu.
