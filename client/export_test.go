@@ -1,10 +1,8 @@
 package client
 
-import "github.com/ostraka-db/ostraka/shard"
-
 // WatchTokenAt returns a watch token for a version of shard 1.
 func (c *Client) WatchTokenAt(version uint64) Token {
-	return newToken(clusterMark(c.ClusterID()), map[shard.ID]position{1: {version: version}})
+	return Token(watchCut{1: {Version: version}}.Token(c.ClusterID()))
 }
 
 // InFlight returns what the client counts against its bounds: calls, unacknowledged write IDs, and what its streams

@@ -102,7 +102,7 @@ func (s State) Token() ReadToken {
 	if s.slotsEpoch != 0 {
 		all[tokenEpoch] = seen{version: uint64(s.slotsEpoch)}
 	}
-	return newReadToken(clusterMark(*s.cluster), all)
+	return newReadToken(ostrakapb.ClusterMark(*s.cluster), all)
 }
 
 func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) State {
@@ -140,7 +140,7 @@ func (c *Client) demandOf(o *readOptions) (*demand, error) {
 	}
 	if o.seen != "" {
 		var err error
-		if d.seen, err = o.seen.read(clusterMark(c.ClusterID())); err != nil {
+		if d.seen, err = o.seen.read(ostrakapb.ClusterMark(c.ClusterID())); err != nil {
 			return nil, err
 		}
 		d.epoch = shard.Epoch(d.seen[tokenEpoch].version)

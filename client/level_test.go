@@ -90,10 +90,10 @@ func TestReadOptionsAreChecked(t *testing.T) {
 		"no age":          {StaleWithin(0), ErrInvalid},
 		"negative age":    {StaleWithin(-time.Second), ErrInvalid},
 		"garbage":         {AtLeast("garbage"), ErrInvalid},
-		"watch's token":   {AtLeast(ReadToken(newToken(clusterMark("c1"), nil))), ErrInvalid},
-		"other cluster":   {AtLeast(newReadToken(clusterMark("c2"), nil)), ErrWrongCluster},
+		"watch's token":   {AtLeast(ReadToken(watchCut{}.Token("c1"))), ErrInvalid},
+		"other cluster":   {AtLeast(newReadToken(ostrakapb.ClusterMark("c2"), nil)), ErrWrongCluster},
 		"the empty one":   {AtLeast(""), nil},
-		"another shard's": {AtLeast(newReadToken(clusterMark("c1"), map[shard.ID]seen{7: {1 << 60, 0}})), nil},
+		"another shard's": {AtLeast(newReadToken(ostrakapb.ClusterMark("c1"), map[shard.ID]seen{7: {1 << 60, 0}})), nil},
 	} {
 		if _, err := c.Get(t.Context(), []byte("k"), tc.opt); !errors.Is(err, tc.want) {
 			t.Errorf("%s, get: %v", name, err)

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +28,8 @@ const nearRest = 10 * time.Second
 //     replica.
 //   - It satisfies [AtLeast], and includes this client's acknowledged writes to the key. A miss goes to a replica,
 //     which may be behind unless the read uses AtLeast.
+//
+// The cache starts empty again whenever slots move between the shards that it watches.
 //
 // Missing keys are not cached. A key with a TTL or lease is served only as long after it was fetched as the read's
 // staleness bound allows. Returned values are copies.
@@ -52,7 +56,7 @@ type nearCaches struct {
 	running sync.WaitGroup
 }
 
-// nearCache holds what was read of one range. What it holds lives as long as the watch that keeps it true: when that ends, because changes were lost,
+// nearCache holds what was read of one range. What it holds lives as long as the watch that keeps it true: when that ends, because changes were lost or slots moved,
 // another begins with nothing.
 //
 //	stale read ─► get ─► there, and proven to be new enough ──────► answer
@@ -96,7 +100,7 @@ func (n *nearCaches) get(ctx context.Context, o *readOptions, key []byte, d *dem
 	if cache == nil {
 		return nearRead{}, Value{}, false
 	}
-	read = nearRead{shard: cache.shard(cache.c.ShardOf(key)), began: time.Now()}
+	read = nearRead{shard: cache.serving(key), began: time.Now()}
 	if read.shard != nil {
 		v, ok = read.shard.get(cache.c, key, d, read.began)
 	}
@@ -138,12 +142,25 @@ func (n *nearCache) shard(id shard.ID) *nearShard {
 	return nil
 }
 
+// serving returns the part that may answer a read of a key; nil: there is none.
+//
+// A part ends at its shard's next marker, but the client's map may have that move first. The key may then have been
+// written in another shard, even by this client, and be back already.
+func (n *nearCache) serving(key []byte) *nearShard {
+	m := n.c.routes.Load().m
+	owner, _ := m.Shard(m.ShardOf(shard.SlotOf(key)))
+	if s := n.shard(owner.ID); s != nil && s.part.start.Version >= owner.SlotsVersion {
+		return s
+	}
+	return nil
+}
+
 // run is the cache's goroutine.
 func (n *nearCache) run() {
 	for attempts := 1; n.c.ctx.Err() == nil; attempts++ {
 		began := time.Now()
 		err := n.follow()
-		if time.Since(began) > time.Minute {
+		if time.Since(began) > time.Minute || errors.Is(err, errSlotsMoved) {
 			attempts = 1
 		}
 		n.c.cfg.logger.Debug("near cache reset", "error", err)
@@ -167,9 +184,12 @@ func (n *nearCache) follow() error {
 	var provers sync.WaitGroup
 	defer provers.Wait()
 	defer cancel()
-	shards := make(map[shard.ID]*nearShard, len(w.parts))
-	for _, p := range w.parts {
-		s := newNearShard(p, n.bytes/int64(len(w.parts)))
+	w.sinks = true
+	m := n.c.routes.Load().m
+	parts := slices.DeleteFunc(slices.Collect(maps.Values(w.parts)), func(p *watchPart) bool { return m.SlotsOf(p.shard) == 0 })
+	shards := make(map[shard.ID]*nearShard, len(parts))
+	for _, p := range parts {
+		s := newNearShard(p, n.bytes/int64(len(parts)))
 		p.sink = s.take
 		shards[p.shard] = s
 		provers.Go(func() { s.prove(ctx, n.c) })

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -313,7 +312,7 @@ func TestNearCacheOfLeasedKeys(t *testing.T) {
 			t.Errorf("after %s it is shown: %v, with a TTL of %s", after, ok, v.TTL)
 		}
 	}
-	s.take(&ostrakapb.Change{Key: []byte("its lease")}, position{2, math.MaxUint32})
+	s.take(&ostrakapb.Change{Key: []byte("its lease")}, ostrakapb.AfterVersion(2))
 	for version, want := range map[uint64]bool{1: true, 2: false} {
 		if _, _, ok := s.find([]byte("k"), seen{version: version}, NearCacheAge, now); ok != want {
 			t.Errorf("to who has seen version %d it is shown: %v", version, ok)
@@ -360,14 +359,14 @@ func TestNearCacheTellsWhatIsUsed(t *testing.T) {
 // TestAnswersThatAreBehindAreNotKept: a replica's answer may be older than changes that were taken before it came.
 func TestAnswersThatAreBehindAreNotKept(t *testing.T) {
 	_, c := nearCluster(t)
-	s := newNearShard(&watchPart{shard: 1, received: position{version: 10}}, 1<<20)
+	s := newNearShard(&watchPart{shard: 1, start: position{Version: 10}}, 1<<20)
 	s.proven = time.Now()
 	for i, tc := range []struct {
 		version, seen uint64
 		kept          bool
 	}{{3, 9, false}, {3, 10, true}, {3, 19, false}, {20, 20, true}, {21, 21, true}} {
 		if i == 2 {
-			s.take(&ostrakapb.Change{Key: []byte("k")}, position{version: 20})
+			s.take(&ostrakapb.Change{Key: []byte("k")}, position{Version: 20})
 		}
 		s.put([]byte("k"), &Value{Version: tc.version, State: State{shard: 1, version: tc.seen}}, time.Now())
 		if _, kept := s.get(c, []byte("k"), nil, time.Now()); kept != tc.kept {

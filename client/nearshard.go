@@ -77,9 +77,9 @@ type nearQuestion struct {
 }
 
 func newNearShard(p *watchPart, bytesMax int64) *nearShard {
-	s := &nearShard{part: p, seed: maphash.MakeSeed(), wanted: make(chan struct{}, 1), bytesMax: bytesMax, reached: p.received}
+	s := &nearShard{part: p, seed: maphash.MakeSeed(), wanted: make(chan struct{}, 1), bytesMax: bytesMax, reached: p.start}
 	for i := range s.changed {
-		s.changed[i] = p.received.version
+		s.changed[i] = p.start.Version
 	}
 	s.entries, _ = simplelru.NewLRU(math.MaxInt, func(key string, e *nearEntry) { s.bytes -= nearSize(key, e.value) }) // fails for no size only
 	return s
@@ -125,7 +125,7 @@ func (s *nearShard) find(key []byte, seen seen, within time.Duration, now time.T
 		}
 	}
 	age = elapsed(asOf, now)
-	behind := e.version < seen.version && (position{seen.version, math.MaxUint32}).after(s.reached)
+	behind := e.version < seen.version && ostrakapb.AfterVersion(seen.version).After(s.reached)
 	if age > within || behind || !asOf.After(s.notBefore) {
 		return nearEntry{}, 0, false
 	}
@@ -198,7 +198,7 @@ func (s *nearShard) take(c *ostrakapb.Change, at position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c != nil {
-		s.changeLocked(c.GetKey(), at.version)
+		s.changeLocked(c.GetKey(), at.Version)
 	}
 	s.reached = at
 	s.settleLocked()
@@ -263,7 +263,7 @@ func (s *nearShard) ask(ctx context.Context, c *Client, used [][]byte) (position
 	if err == nil {
 		s.count(o.response.GetCountsUse())
 	}
-	return positionOf(o.response.GetPosition()), err
+	return o.response.GetPosition().Value(), err
 }
 
 // count begins to note what is used, or ends it.
@@ -286,7 +286,7 @@ func (s *nearShard) open(q nearQuestion) <-chan struct{} {
 
 // settleLocked looks whether the open question proves something by now.
 func (s *nearShard) settleLocked() {
-	if q := s.question; q.settled != nil && !q.at.after(s.reached) {
+	if q := s.question; q.settled != nil && !q.at.After(s.reached) {
 		s.proven = q.sent
 		close(q.settled)
 		s.question = nearQuestion{}

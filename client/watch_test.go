@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -48,6 +47,17 @@ func watch(t *testing.T, c *Client, keys KeyRange, opts ...WatchOption) *Watch {
 	}
 	t.Cleanup(func() { w.Close() })
 	return w
+}
+
+// unfedWatch returns a watch of shard 1 and its part, which the test feeds itself.
+func unfedWatch(t *testing.T, c *Client, buffer int) (*Watch, *watchPart) {
+	t.Helper()
+	w, err := c.newWatch(t.Context(), All(), &watchOptions{buffer: buffer, from: new(Token(watchCut{}.Token(c.ClusterID())))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.later = nil
+	return w, w.parts[1]
 }
 
 // A watch yields what comes after it began, of its keys, of all shards; and another goes on behind its token.
@@ -151,8 +161,8 @@ func TestWatchGoesOnElsewhere(t *testing.T) {
 			t.Fatalf("%d: %d seen, %d written", i, seen, written)
 		}
 	}
-	if n := len(w.queue); n != 0 {
-		t.Errorf("%d changes too many", n)
+	if c, found, _ := w.pop(); found {
+		t.Errorf("a change too many: %+v", c)
 	}
 }
 
@@ -193,13 +203,13 @@ func TestWatchFollowsTheLeader(t *testing.T) {
 
 // What arrives while a watch is closed is dropped as what came before it is: it would be yielded without that, and the token pass over both.
 func TestAWatchThatIsClosedSkipsNothing(t *testing.T) {
+	c := newFakeCluster(t, 1, 1).client()
 	for range 500 {
-		w := &Watch{c: new(Client), window: 1 << 20, arrived: make(chan struct{}, 1)}
-		p := &watchPart{watch: w}
+		w, p := unfedWatch(t, c, 1<<20)
 		arrived := make(chan struct{})
 		go func() {
 			defer close(arrived)
-			for version := uint64(1); !w.ended(); version++ {
+			for version := uint64(1); !p.dropped(); version++ {
 				p.arrive([]*ostrakapb.Change{{Position: &ostrakapb.Position{Version: version}}})
 			}
 		}()
@@ -247,12 +257,10 @@ func TestEndedWatchIsNotFed(t *testing.T) {
 	f := newFakeCluster(t, 1, 1)
 	c := f.client()
 	w := watch(t, c, All())
+	p := w.parts[1]
 	w.Close()
-	p := w.parts[0]
 	c.watching.apart(c, p, nil)
-	if !c.watching.follow(c, p) {
-		t.Error("the client is not closed")
-	}
+	c.watching.follow(c, p)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.feed != nil {
@@ -273,8 +281,8 @@ func TestWatchBufferIsBounded(t *testing.T) {
 	full := func() (bytes int64) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		for _, a := range w.queue {
-			bytes += a.bytes
+		for _, p := range w.parts {
+			bytes += p.held - p.owed
 		}
 		return bytes
 	}
@@ -295,9 +303,9 @@ func TestWatchBufferIsBounded(t *testing.T) {
 // However reading and a new stream fall together, the node is told of no more room than there is.
 func TestWatchRoomIsGivenOnce(t *testing.T) {
 	const window = 1000
-	f := newWatchFeed(&Client{ctx: t.Context()}, 1)
-	w := &Watch{window: window, arrived: make(chan struct{}, 1)}
-	p := &watchPart{watch: w, number: 1}
+	c := newFakeCluster(t, 1, 1).client()
+	f := newWatchFeed(c, 1)
+	w, p := unfedWatch(t, c, window)
 	f.add(p)
 	for i := range 20_000 {
 		p.arrive([]*ostrakapb.Change{{Value: make([]byte, window/2), Position: &ostrakapb.Position{Version: uint64(i + 1)}}})
@@ -324,9 +332,9 @@ func TestWatchRoomIsGivenOnce(t *testing.T) {
 // A change may be larger than the buffer. Where the stream breaks before it is read, the next node is told of no more room than there will be.
 func TestWatchRoomOfALargeChange(t *testing.T) {
 	const window = 1000
-	f := newWatchFeed(&Client{ctx: t.Context()}, 1)
-	w := &Watch{window: window, arrived: make(chan struct{}, 1)}
-	p := &watchPart{watch: w, number: 1}
+	c := newFakeCluster(t, 1, 1).client()
+	f := newWatchFeed(c, 1)
+	w, p := unfedWatch(t, c, window)
 	f.add(p)
 	for i := range 3 { // the last one is read
 		p.arrive([]*ostrakapb.Change{{Value: make([]byte, 3*window), Position: &ostrakapb.Position{Version: uint64(i + 1)}}})
@@ -410,7 +418,7 @@ func sharesFeeds(w *Watch) bool {
 	defer ws.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !slices.ContainsFunc(w.parts, func(p *watchPart) bool { return p.feed != ws.feeds[p.shard] })
+	return !slices.ContainsFunc(slices.Collect(maps.Values(w.parts)), func(p *watchPart) bool { return p.feed != ws.feeds[p.shard] })
 }
 
 // The token of a quiet watch moves on, so that it does not grow too old.
@@ -428,13 +436,13 @@ func TestTokenOfAQuietWatchMovesOn(t *testing.T) {
 func awaitToken(t *testing.T, w *Watch, version uint64) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
-		positions, err := w.Token().read(clusterMark(w.c.ClusterID()))
+		positions, err := w.Token().cut(w.c.ClusterID())
 		if err != nil {
 			t.Fatal(err)
 		}
 		there := true
 		for _, p := range positions {
-			there = there && p.version >= version
+			there = there && p.Version >= version
 		}
 		if there {
 			return
@@ -458,8 +466,8 @@ func TestWatchRefusals(t *testing.T) {
 		"no buffer":     {All(), []WatchOption{Buffer(0)}, ErrInvalid},
 		"no token":      {All(), []WatchOption{From("")}, ErrInvalid},
 		"not a token":   {All(), []WatchOption{From("kaputt!")}, ErrInvalid},
-		"other cluster": {All(), []WatchOption{From(newToken(clusterMark("c2"), nil))}, ErrWrongCluster},
-		"other shard":   {All(), []WatchOption{From(newToken(clusterMark("c1"), map[shard.ID]position{7: {}}))}, ErrInvalid},
+		"other cluster": {All(), []WatchOption{From(Token(watchCut{}.Token("c2")))}, ErrWrongCluster},
+		"other shard":   {All(), []WatchOption{From(Token(watchCut{7: {}}.Token("c1")))}, ErrInvalid},
 		"long key":      {Key(make([]byte, 11)), nil, ErrLimit},
 	} {
 		if _, err := c.Watch(t.Context(), test.keys, test.opts...); !errors.Is(err, test.want) {
@@ -521,38 +529,14 @@ func TestRangesWithACommonSlot(t *testing.T) {
 	}
 }
 
-func TestTokensRoundTrip(t *testing.T) {
-	for _, positions := range []map[shard.ID]position{
-		{}, {1: {}}, {1: {1, math.MaxUint32}, 2: {1 << 63, 0}, 256: {7, 8}, math.MaxUint32: {1, 1}},
-	} {
-		token := newToken(77, positions)
-		got, err := token.read(77)
-		if err != nil || len(got) != len(positions) {
-			t.Errorf("%v: %v, %v", positions, got, err)
-		}
-		for id, p := range positions {
-			if got[id] != p {
-				t.Errorf("shard %d: %v, want %v", id, got[id], p)
-			}
-		}
-		for i := range token {
-			garbled := []byte(token)
-			garbled[i] ^= 1
-			if _, err := Token(garbled).read(77); !errors.Is(err, ErrInvalid) {
-				t.Errorf("%s with byte %d changed: %v", token, i, err)
-			}
-		}
-	}
-}
-
 // FuzzToken: whatever is called a token is refused with a typed error, or says what a token of the same positions would say.
 func FuzzToken(f *testing.F) {
 	f.Add("")
-	f.Add(string(newToken(0, nil)))
-	f.Add(string(newToken(0, map[shard.ID]position{1: {5, math.MaxUint32}, 3: {1 << 40, 2}})))
+	f.Add(watchCut{}.Token("c1"))
+	f.Add(watchCut{1: ostrakapb.AfterVersion(5), 3: {Version: 1 << 40, Index: 2}}.Token("c1"))
 	f.Add(string(newReadToken(0, map[shard.ID]seen{1: {5, 7}, 3: {1 << 40, 0}})))
 	f.Fuzz(func(t *testing.T, text string) {
-		positions, err := Token(text).read(0)
+		positions, err := Token(text).cut("c1")
 		typed := func(err error) {
 			if !errors.Is(err, ErrInvalid) && !errors.Is(err, ErrWrongCluster) {
 				t.Error(err)
@@ -560,7 +544,7 @@ func FuzzToken(f *testing.F) {
 		}
 		if err != nil {
 			typed(err)
-		} else if again, err := newToken(0, positions).read(0); err != nil || !maps.Equal(again, positions) {
+		} else if again, err := Token(positions.Token("c1")).cut("c1"); err != nil || !maps.Equal(again, positions) {
 			t.Errorf("%v became %v, %v", positions, again, err)
 		}
 		shown, err := ReadToken(text).read(0)
@@ -576,11 +560,8 @@ func FuzzToken(f *testing.F) {
 // message's creates out before its cancels.
 func TestAPartThatComesBackIsNotCancelled(t *testing.T) {
 	c := newFakeCluster(t, 1, 1).client()
-	w, err := c.newWatch(t.Context(), All(), &watchOptions{buffer: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	feed, part := newWatchFeed(c, 1), w.parts[0]
+	_, part := unfedWatch(t, c, 1)
+	feed := newWatchFeed(c, 1)
 	defer feed.cancel()
 	watched := make(map[uint64]bool)
 	send := func() {

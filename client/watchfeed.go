@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,23 +26,22 @@ type watching struct {
 	mu     sync.Mutex
 	feeds  map[shard.ID]*watchFeed
 	closed bool
-	// running joins the feeds' goroutines.
+	// awaitingMap holds the watches that need a newer map. A goroutine fetches maps for them while it is not nil.
+	awaitingMap map[*Watch]struct{}
+	// running joins all goroutines.
 	running sync.WaitGroup
 }
 
-// follow makes a part be fed, unless its watch has ended: who ends one looks for feeds afterwards. false: the client is closed.
-func (ws *watching) follow(c *Client, p *watchPart) bool {
+// follow has a part fed, unless the client is closed or the part was dropped: who drops one calls unfollow afterwards.
+func (ws *watching) follow(c *Client, p *watchPart) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	return ws.followLocked(c, p)
+	ws.followLocked(c, p)
 }
 
-func (ws *watching) followLocked(c *Client, p *watchPart) bool {
-	if ws.closed {
-		return false
-	}
-	if p.watch.ended() {
-		return true
+func (ws *watching) followLocked(c *Client, p *watchPart) {
+	if ws.closed || p.dropped() {
+		return
 	}
 	f := ws.feeds[p.shard]
 	if f == nil {
@@ -53,7 +53,53 @@ func (ws *watching) followLocked(c *Client, p *watchPart) bool {
 		ws.running.Go(f.run)
 	}
 	f.add(p)
-	return true
+}
+
+// spawn starts a goroutine, unless the client is closed.
+func (ws *watching) spawn(run func()) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if !ws.closed {
+		ws.running.Go(run)
+	}
+}
+
+// awaitMap fetches maps until one includes the moves that a watch has seen markers of. All watches share the fetches.
+func (ws *watching) awaitMap(w *Watch) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if ws.closed {
+		return
+	}
+	if ws.awaitingMap == nil {
+		ws.awaitingMap = make(map[*Watch]struct{})
+		ws.running.Go(func() { ws.fetchMaps(w.c) })
+	}
+	ws.awaitingMap[w] = struct{}{}
+}
+
+// fetchMaps is the goroutine of awaitMap.
+func (ws *watching) fetchMaps(c *Client) {
+	for attempts := 1; sleep(c.ctx, backOff(attempts)); attempts++ { // a move is published just after its markers
+		ws.mu.Lock()
+		watches := slices.Collect(maps.Keys(ws.awaitingMap))
+		if clear(ws.awaitingMap); len(watches) == 0 {
+			ws.awaitingMap = nil
+			ws.mu.Unlock()
+			return
+		}
+		ws.mu.Unlock()
+		watches = slices.DeleteFunc(watches, func(w *Watch) bool { return !w.updateMap() })
+		if len(watches) > 0 {
+			c.refresh(c.ctx)
+		}
+		if watches = slices.DeleteFunc(watches, func(w *Watch) bool { return !w.updateMap() }); len(watches) == 0 {
+			attempts = 0
+		}
+		for _, w := range watches {
+			ws.awaitMap(w)
+		}
+	}
 }
 
 // apart feeds a part by itself, by a replica that is not of those that have not the changes that it needs. The client may be closed, and
@@ -61,7 +107,7 @@ func (ws *watching) followLocked(c *Client, p *watchPart) bool {
 func (ws *watching) apart(c *Client, p *watchPart, lacking *node) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if ws.closed || p.watch.ended() {
+	if ws.closed || p.dropped() {
 		return
 	}
 	f := newWatchFeed(c, p.shard)
@@ -197,7 +243,7 @@ func (f *watchFeed) lend(p *watchPart) {
 func (f *watchFeed) hasten(at position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if at.after(f.awaited) {
+	if at.After(f.awaited) {
 		f.awaited = at
 		signal(f.wake)
 	}
@@ -231,13 +277,19 @@ func (f *watchFeed) run() {
 		}
 		rt := f.c.routes.Load()
 		sr := rt.shards[f.shard]
-		if sr == nil { // its slots are elsewhere, with histories of their own
-			f.giveUp(ErrCompacted)
+		if sr == nil { // merged away: each watch drops its part, and finds out whether it has missed anything
+			for _, p := range f.all() {
+				p.watch.updateMap()
+			}
 			continue
 		}
 		n := f.choose(sr, &way)
 		if n == nil {
-			f.giveUp(ErrCompacted)
+			if f.c.refresh(f.ctx); f.c.routes.Load() == rt { // or else the shard may have other replicas by now
+				for _, p := range f.all() {
+					p.compacted()
+				}
+			}
 			continue
 		}
 		failed := f.follow(n, &way)
@@ -282,11 +334,7 @@ func (f *watchFeed) choose(sr *shardRoute, way *history) *node {
 // giveUp ends the watches of all parts, and with them the feed, unless others have joined meanwhile.
 func (f *watchFeed) giveUp(err error) {
 	for _, p := range f.all() {
-		if err == ErrCompacted {
-			p.watch.compacted(p)
-		} else {
-			p.watch.fail(err)
-		}
+		p.watch.fail(err)
 	}
 }
 
@@ -399,7 +447,7 @@ func (f *watchFeed) outgoing() *ostrakapb.WatchRequest {
 	}
 	clear(f.roomy)
 	if f.awaited != (position{}) {
-		r.Await, f.awaited = f.awaited.message(), position{}
+		r.Await, f.awaited = f.awaited.Message(), position{}
 	}
 	return r
 }
@@ -409,9 +457,7 @@ func (f *watchFeed) receive(n *node, r *ostrakapb.WatchResponse) *failure {
 	for _, c := range r.GetChanges() {
 		if p := f.part(c.GetWatch()); p != nil {
 			f.lacking = nil
-			if p.arrive(c.GetChanges()) {
-				f.lend(p)
-			}
+			p.arrive(c.GetChanges())
 		}
 	}
 	for _, end := range r.GetEnds() {
@@ -421,7 +467,7 @@ func (f *watchFeed) receive(n *node, r *ostrakapb.WatchResponse) *failure {
 		}
 		switch fail := understandDetail(end.GetError(), false); {
 		case end.GetError().GetReason() == ostrakapb.Reason_REASON_COMPACTED:
-			if fail := f.compacted(n, p, positionOf(end.GetRestart())); fail != nil {
+			if fail := f.compacted(n, p, end.GetRestart().Value()); fail != nil {
 				return fail
 			}
 		case end.GetError().GetField() == "behind": // the wire's name for the position that the token gave
@@ -433,6 +479,9 @@ func (f *watchFeed) receive(n *node, r *ostrakapb.WatchResponse) *failure {
 		}
 	}
 	if progress := r.GetProgress(); progress != nil {
+		if shard.Epoch(progress.GetEpoch()) > f.c.routes.Load().m.Epoch() {
+			f.c.refreshSoon() // there may be shards that no marker ahead tells of
+		}
 		if f.progress(progress) && f.apart {
 			f.c.watching.rejoin(f)
 		}
@@ -459,7 +508,7 @@ func (f *watchFeed) betterPlace(n *node, progress *ostrakapb.WatchProgress) *fai
 // compacted is told of a part whose changes a node does not hold. Another replica may: one that was not restarted meanwhile.
 func (f *watchFeed) compacted(n *node, p *watchPart, restart position) *failure {
 	p.watch.mu.Lock()
-	if restart.after(p.restart) {
+	if restart.After(p.restart) {
 		p.restart = restart
 	}
 	p.watch.mu.Unlock()
@@ -487,7 +536,7 @@ func (f *watchFeed) progress(progress *ostrakapb.WatchProgress) (all bool) {
 	for _, number := range progress.GetExcept() {
 		except[number] = true
 	}
-	at := positionOf(progress.GetPosition())
+	at := progress.GetPosition().Value()
 	all = true
 	for _, p := range f.all() {
 		if except[p.number] || !f.knownAmong(p, progress.GetCreates()) {

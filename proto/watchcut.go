@@ -1,15 +1,10 @@
 package ostrakapb
 
 import (
-	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"hash/fnv"
 	"maps"
 	"math"
-	"slices"
 
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -68,77 +63,33 @@ func (c WatchCut) Missing(m *shard.Map, start, end []byte) (missing []shard.ID) 
 	return missing
 }
 
-// A watch token is a cut, in unpadded base64 for URLs:
-//
-//	format 1 │ hash of the cluster ID 8 │ for each shard, ascending: ID, version, index + 1 (varints) │ CRC-32C 4
-//
-// The index of a complete version is 2^32 - 1, which wraps to 0 and so takes one byte.
-const (
-	watchTokenFormat   = 1
-	watchTokenBytesMax = 64 << 10
-)
-
 // ErrTokenCluster means that a watch token was issued by another cluster.
 var ErrTokenCluster = errors.New("the token is from another cluster")
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-func hashClusterID(id string) uint64 {
-	h := fnv.New64a()
-	h.Write([]byte(id)) // never fails
-	return h.Sum64()
-}
-
 // Token encodes the cut as a watch token of a cluster.
 func (c WatchCut) Token(clusterID string) string {
-	b := binary.LittleEndian.AppendUint64([]byte{watchTokenFormat}, hashClusterID(clusterID))
-	for _, id := range slices.Sorted(maps.Keys(c)) {
-		b = binary.AppendUvarint(b, uint64(id))
-		b = binary.AppendUvarint(b, c[id].Version)
-		b = binary.AppendUvarint(b, uint64(c[id].Index+1))
+	numbers := make(map[shard.ID][2]uint64, len(c))
+	for id, at := range c {
+		numbers[id] = [2]uint64{at.Version, uint64(at.Index + 1)} // the usual index, 2^32 - 1, takes one byte
 	}
-	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-	return base64.RawURLEncoding.EncodeToString(b)
+	return WatchTokenFormat.Encode(ClusterMark(clusterID), numbers)
 }
 
 // ParseWatchToken is the inverse of WatchCut.Token. Errors: ErrTokenCluster; any other says how the token is malformed.
 func ParseWatchToken(token, clusterID string) (WatchCut, error) {
-	if len(token) > watchTokenBytesMax {
-		return nil, fmt.Errorf("too long: %d bytes", len(token))
+	mark, numbers, err := WatchTokenFormat.Decode(token)
+	if err != nil {
+		return nil, err
 	}
-	b, err := base64.RawURLEncoding.Strict().DecodeString(token)
-	const head, tail = 1 + 8, 4
-	sum := len(b) - tail
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("not a token: %w", err)
-	case len(b) > 0 && b[0] != watchTokenFormat:
-		return nil, fmt.Errorf("wrong kind: format %d, but a watch token has %d", b[0], watchTokenFormat)
-	case sum < head:
-		return nil, errors.New("truncated")
-	case binary.LittleEndian.Uint32(b[sum:]) != crc32.Checksum(b[:sum], castagnoli):
-		return nil, errors.New("checksum mismatch; check that it was copied whole")
-	case binary.LittleEndian.Uint64(b[1:]) != hashClusterID(clusterID):
+	if mark != ClusterMark(clusterID) {
 		return nil, ErrTokenCluster
 	}
-	cut, previous := make(WatchCut), int64(-1)
-	for rest := b[head:sum]; len(rest) > 0; {
-		var fields [3]uint64
-		for i := range fields {
-			value, n := binary.Uvarint(rest)
-			if n <= 0 {
-				return nil, errors.New("truncated within a shard's position")
-			}
-			fields[i], rest = value, rest[n:]
+	cut := make(WatchCut, len(numbers))
+	for id, n := range numbers {
+		if n[1] > math.MaxUint32 {
+			return nil, fmt.Errorf("shard %d: index %d is out of range", id, n[1])
 		}
-		id, version, index := fields[0], fields[1], fields[2]
-		if id > math.MaxUint32 || int64(id) <= previous {
-			return nil, fmt.Errorf("shard %d is out of order after shard %d", id, previous)
-		}
-		if index > math.MaxUint32 {
-			return nil, fmt.Errorf("shard %d: index %d is out of range", id, index)
-		}
-		cut[shard.ID(id)], previous = WatchPosition{version, uint32(index) - 1}, int64(id)
+		cut[id] = WatchPosition{n[0], uint32(n[1]) - 1}
 	}
 	return cut, nil
 }
