@@ -87,7 +87,7 @@ type Node struct {
 	membership atomic.Pointer[membership]
 
 	// adoption serializes changes of the node's phase and of the replicas that it holds.
-	adoption sync.Mutex
+	adoption chanMutex
 	// closed means that no replica is started or removed any more. Guarded by adoption.
 	closed bool
 
@@ -114,12 +114,20 @@ type Node struct {
 	background sync.WaitGroup
 }
 
+// chanMutex is a mutex that may be held while the disk or a peer is waited for. Under testing/synctest, time does not
+// pass while a goroutine waits for a sync.Mutex.
+type chanMutex chan struct{}
+
+func (m chanMutex) Lock()   { m <- struct{}{} }
+func (m chanMutex) Unlock() { <-m }
+
 // logInterval is the least time between repetitions of a message.
 const logInterval = 10 * time.Second
 
 // New opens nothing.
 func New(cfg Config) *Node {
 	return &Node{cfg: cfg, configured: cmp.Or(cfg.Advertise, cfg.Listen), bookChanged: make(chan struct{}, 1),
+		adoption:  make(chanMutex, 1),
 		nodeAdded: make(chan struct{}, 1), duplicateLog: rate.Sometimes{Interval: logInterval},
 		joinLog: rate.Sometimes{Interval: logInterval}, delayLog: rate.Sometimes{Interval: logInterval}}
 }

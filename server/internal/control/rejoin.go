@@ -200,7 +200,7 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 	}
 	known, _ := part.state().Map.Node(id)
 	if _, ok := part.state().MemberOn(shard.MetaGroup, id); !ok {
-		return nil // it is being removed
+		return transport.ErrStranger // or about to become one
 	}
 	if err := n.checkAllSpare(ctx, part.state(), id); err != nil {
 		return err

@@ -411,9 +411,7 @@ func TestClosesBesideFencing(t *testing.T) {
 		node, ended := lead.node, make(chan struct{})
 		go func() { lead.stop(); close(ended) }()
 		soon(t, "its membership is being closed", func() bool {
-			if !node.adoption.TryLock() {
-				return false
-			}
+			node.adoption.Lock()
 			defer node.adoption.Unlock()
 			return node.closed
 		})

@@ -6,7 +6,6 @@
 package identity
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
@@ -18,8 +17,8 @@ type Store struct {
 	files disk.FS
 	dir   string
 
-	// saving is held while the next Record is written. Load does not take it: handshakes must not wait for the disk.
-	saving  sync.Mutex
+	// saving holds a token while the next Record is written. Load takes none: handshakes must not wait for the disk.
+	saving  chan struct{}
 	current atomic.Pointer[Record]
 }
 
@@ -30,7 +29,7 @@ func Open(files disk.FS, dir string, node shard.NodeID) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{files: files, dir: dir}
+	s := &Store{files: files, dir: dir, saving: make(chan struct{}, 1)}
 	s.current.Store(id)
 	return s, nil
 }
@@ -40,8 +39,8 @@ func (s *Store) Load() *Record { return s.current.Load() }
 
 // Update saves a changed copy of the Record, and only then makes it current: nothing acts on what is not durable.
 func (s *Store) Update(change func(*Record) error) error {
-	s.saving.Lock()
-	defer s.saving.Unlock()
+	s.saving <- struct{}{}
+	defer func() { <-s.saving }()
 	next := *s.current.Load()
 	if err := change(&next); err != nil {
 		return err
