@@ -26,6 +26,15 @@ func (m *Map) Placement() Placement {
 	return placement
 }
 
+// EvenShards is the fewest shards with which every node holds equally many replicas.
+func EvenShards(nodes, replicas int) int {
+	divisor := nodes
+	for rest := replicas; rest != 0; {
+		divisor, rest = rest, divisor%rest
+	}
+	return nodes / divisor
+}
+
 // Place puts the replicas of every shard on active nodes. In this order of weight:
 //
 //  1. No node holds two replicas of a shard, nodes that are leaving hold none.

@@ -36,14 +36,7 @@ const (
 // DefaultShards is the fewest shards that give every node equally many replicas, since more shards mean smaller batches
 // (measured in docs/decisions/0004-default-shards.md). With three replicas that is 1 for 3 nodes, 5 for 5, and 2 for 6.
 func DefaultShards(nodes, replicas int) int {
-	return min(nodes/greatestCommonDivisor(nodes, replicas), shardsMax)
-}
-
-func greatestCommonDivisor(a, b int) int {
-	for b != 0 {
-		a, b = b, a%b
-	}
-	return a
+	return min(shard.EvenShards(nodes, replicas), shardsMax)
 }
 
 // Bootstrap makes one cluster of the named blank nodes, of which this must be one:
