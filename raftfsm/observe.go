@@ -1,0 +1,89 @@
+package raftfsm
+
+import (
+	"context"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ostraka-db/ostraka/raftfsm/transport"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// LedGroup is what the meta leader needs to know of a group to plan, as the group's leader sees it.
+type LedGroup struct {
+	Group shard.ID
+	Term  uint64
+	// Voters and NonVoters are the committed configuration. Both are empty while a change of it is pending.
+	Voters, NonVoters []shard.ReplicaID
+	// Bytes is the size of the keys and values, and Memory what they take. Both include slots that are moving.
+	Bytes, Memory int64
+	Move          MoveProgress
+	// CopyBytes is how much of a snapshot has been sent to new replicas.
+	CopyBytes int64
+	// Slots are the slots that the shard serves, if asked for.
+	Slots []store.SlotUse
+}
+
+// LedGroups describes the groups that this node leads. Unlike Status it does not touch the disk.
+func (h *Host) LedGroups(slots bool) (led []LedGroup) {
+	for _, r := range h.replicas() {
+		l, err := r.leading()
+		if err != nil {
+			continue
+		}
+		g := LedGroup{Group: r.group, Term: l.raft.CurrentTerm()}
+		g.Voters, g.NonVoters = l.committedMembers()
+		if m, ok := l.fsm.machine.(*shardMachine); ok {
+			g.Bytes, g.Memory = m.Store().Stats().Bytes, m.Store().MemoryStats().Live()
+			if slots {
+				g.Slots = m.Store().SlotUses()
+			}
+		}
+		if copied := l.copied.Load(); copied != nil {
+			g.Move = *copied
+		}
+		led = append(led, g)
+	}
+	return led
+}
+
+// committedMembers returns the replicas of the Raft configuration, or none if it may not be committed.
+func (l *life) committedMembers() (voters, nonVoters []shard.ReplicaID) {
+	// Raft uses a configuration before the log has it, so the index is read last.
+	servers := l.raft.GetConfiguration().Configuration().Servers
+	if l.raft.CommitIndex() < l.stores.Log.ConfigurationIndex() {
+		return nil, nil
+	}
+	for _, server := range servers {
+		_, id, err := transport.ParseAddress(server.Address)
+		switch {
+		case err != nil:
+			return nil, nil
+		case server.Suffrage == raft.Voter:
+			voters = append(voters, id)
+		default:
+			nonVoters = append(nonVoters, id)
+		}
+	}
+	return voters, nonVoters
+}
+
+// CurrentState returns a state that holds every change committed before the call. Leader only; errors as those of a
+// linearizable read.
+func (m *Meta) CurrentState(ctx context.Context) (*ClusterState, error) {
+	l, err := m.replica.leading()
+	if err == nil {
+		err = l.readIndex(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if state := m.State(); state != nil {
+		return state, nil
+	}
+	return nil, ErrStopped
+}
+
+// EvictionMark is the memory use from which leaders evict keys for a node with this limit.
+func EvictionMark(limit int64) int64 { return evictFrom(limit) }
