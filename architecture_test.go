@@ -46,6 +46,9 @@ var mayImport = map[string][]string{
 	"server/internal/recovery":  {"server/internal/identity", "raftfsm", "shard", "proto"},
 	"server/internal/control": {"server/internal/identity", "server/internal/reqerr", "raftfsm", "store", "shard",
 		"proto"},
+	"server/internal/balance": {"raftfsm", "shard"},
+	"server/internal/jobs": {"server/internal/balance", "server/internal/control", "server/internal/identity",
+		"server/internal/reqerr", "raftfsm", "shard", "proto"},
 	"server/internal/admin": {"server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},

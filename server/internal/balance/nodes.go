@@ -1,0 +1,72 @@
+package balance
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+const metaChanging = "the meta group is changing its members"
+
+// awaitJoining says what a new node lacks, apart from shard replicas; empty: nothing.
+func (p *planner) awaitJoining(node shard.NodeID) string {
+	if !p.up(node) {
+		return unreachableText(node)
+	}
+	meta := p.obs.Groups[shard.MetaGroup]
+	member, _ := p.from.MemberOn(shard.MetaGroup, node)
+	if !slices.Contains(slices.Concat(meta.Voters, meta.NonVoters), member.Replica) {
+		return metaChanging
+	}
+	return p.awaitMetaVoters()
+}
+
+// awaitMetaVoters is empty if the meta group has all the voters that it should have. While a node is down it may be
+// unable to promote any, which is not waited for.
+func (p *planner) awaitMetaVoters() string {
+	voters := 0
+	for _, m := range p.from.Meta {
+		switch {
+		case p.down(m.Node):
+			return ""
+		case m.Voter:
+			voters++
+		}
+	}
+	if voters < min(len(p.from.Meta), raftfsm.MetaVotersMax) {
+		return metaChanging
+	}
+	return ""
+}
+
+// stepRemoval takes a drained node out of the meta group, and then out of the cluster. It says what the removal waits
+// for; empty: it is complete.
+func (p *planner) stepRemoval(node shard.NodeID) string {
+	if _, member := p.from.Map.Node(node); !member {
+		return p.awaitMetaVoters()
+	}
+	for i := range p.shards {
+		s := &p.shards[i]
+		if holds(s, node) || !p.lost(s) && !p.obs.Groups[s.ID].hasOnly(raftfsm.MembersOf(*s)) {
+			return fmt.Sprintf("shard %d is changing its replicas", s.ID)
+		}
+	}
+	meta := p.obs.Groups[shard.MetaGroup]
+	_, inMeta := p.from.MemberOn(shard.MetaGroup, node)
+	switch {
+	case !inMeta && meta.hasOnly(p.from.Meta):
+		p.edits = append(p.edits,
+			func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { return s.WithNodeRemoved(node) })
+	case !inMeta:
+	case !hasQuorum(p.from.Meta, node, p.up):
+		return fmt.Sprintf("the meta group needs %s for its quorum until more nodes are up", node)
+	case !p.metaShrinks && (meta.hasOnly(p.from.Meta) || !p.up(node)):
+		// One at a time, so that the quorum above is the real one. A dead voter may be what holds up the one before.
+		p.metaShrinks = true
+		p.edits = append(p.edits,
+			func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { return s.WithoutMetaReplica(node) })
+	}
+	return metaChanging
+}
