@@ -1261,13 +1261,11 @@ func (x *ObserveRequest) GetSlots() bool {
 
 type ObserveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the newest cluster state that the node knows.
-	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// As in NodeStatus.
-	MemoryBytes      uint64 `protobuf:"varint,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	MemoryLimitBytes uint64 `protobuf:"varint,3,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	MemoryBytes      uint64 `protobuf:"varint,1,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryLimitBytes uint64 `protobuf:"varint,2,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
 	// The groups that the node leads.
-	Groups        []*ObservedGroup `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*ObservedGroup `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1300,13 +1298,6 @@ func (x *ObserveResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ObserveResponse.ProtoReflect.Descriptor instead.
 func (*ObserveResponse) Descriptor() ([]byte, []int) {
 	return file_ostraka_v1_jobs_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *ObserveResponse) GetEpoch() uint64 {
-	if x != nil {
-		return x.Epoch
-	}
-	return 0
 }
 
 func (x *ObserveResponse) GetMemoryBytes() uint64 {
@@ -1345,8 +1336,10 @@ type ObservedGroup struct {
 	Move      uint64 `protobuf:"varint,7,opt,name=move,proto3" json:"move,omitempty"`
 	MoveBytes uint64 `protobuf:"varint,8,opt,name=move_bytes,json=moveBytes,proto3" json:"move_bytes,omitempty"`
 	// The slots that are not empty, and the bytes of each.
-	Slots         []uint32 `protobuf:"varint,9,rep,packed,name=slots,proto3" json:"slots,omitempty"`
-	SlotBytes     []uint64 `protobuf:"varint,10,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	Slots     []uint32 `protobuf:"varint,9,rep,packed,name=slots,proto3" json:"slots,omitempty"`
+	SlotBytes []uint64 `protobuf:"varint,10,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
+	// How much of a snapshot has been sent to new replicas.
+	CopyBytes     uint64 `protobuf:"varint,11,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1451,6 +1444,13 @@ func (x *ObservedGroup) GetSlotBytes() []uint64 {
 	return nil
 }
 
+func (x *ObservedGroup) GetCopyBytes() uint64 {
+	if x != nil {
+		return x.CopyBytes
+	}
+	return 0
+}
+
 var File_ostraka_v1_jobs_proto protoreflect.FileDescriptor
 
 const file_ostraka_v1_jobs_proto_rawDesc = "" +
@@ -1550,12 +1550,11 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05slots\x18\x03 \x01(\bR\x05slots\"\xab\x01\n" +
-	"\x0fObserveResponse\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12!\n" +
-	"\fmemory_bytes\x18\x02 \x01(\x04R\vmemoryBytes\x12,\n" +
-	"\x12memory_limit_bytes\x18\x03 \x01(\x04R\x10memoryLimitBytes\x121\n" +
-	"\x06groups\x18\x04 \x03(\v2\x19.ostraka.v1.ObservedGroupR\x06groups\"\x91\x02\n" +
+	"\x05slots\x18\x03 \x01(\bR\x05slots\"\x95\x01\n" +
+	"\x0fObserveResponse\x12!\n" +
+	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12,\n" +
+	"\x12memory_limit_bytes\x18\x02 \x01(\x04R\x10memoryLimitBytes\x121\n" +
+	"\x06groups\x18\x03 \x03(\v2\x19.ostraka.v1.ObservedGroupR\x06groups\"\xb0\x02\n" +
 	"\rObservedGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +
@@ -1570,7 +1569,9 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\x05slots\x18\t \x03(\rR\x05slots\x12\x1d\n" +
 	"\n" +
 	"slot_bytes\x18\n" +
-	" \x03(\x04R\tslotBytes*\xaf\x01\n" +
+	" \x03(\x04R\tslotBytes\x12\x1d\n" +
+	"\n" +
+	"copy_bytes\x18\v \x01(\x04R\tcopyBytes*\xaf\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOB_STATE_QUEUED\x10\x01\x12\x15\n" +

@@ -148,7 +148,8 @@ func (c *virtualCluster) addCopy(of int) int {
 func (c *virtualCluster) wantUp(ctx context.Context, i int) {
 	c.t.Helper()
 	time.Sleep(time.Minute) // virtual
-	st, err := admin.New(c.nodes[0].control, nil, admin.Settings{}).Status(ctx, &ostrakapb.StatusRequest{})
+	n := c.nodes[0]
+	st, err := admin.New(n.control, operations{n.control, n.jobs}, admin.Settings{}).Status(ctx, &ostrakapb.StatusRequest{})
 	mapped, _ := c.nodes[0].Map().Node(c.nodes[i].NodeID())
 	if code, body := c.readyz(i); err != nil || st.GetNodes()[i].GetState() != "up" ||
 		mapped.Address != c.configs[i].Listen || code != 200 {

@@ -20,6 +20,7 @@ import (
 	"github.com/ostraka-db/ostraka/server/internal/connlimit"
 	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/forward"
+	"github.com/ostraka-db/ostraka/server/internal/jobs"
 	"github.com/ostraka-db/ostraka/server/internal/recovery"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -32,6 +33,7 @@ const FormatLevel = raftfsm.FormatLevel
 type Node struct {
 	cfg     Config
 	control *control.Node
+	jobs    *jobs.Service
 	health  *healthService
 	metrics *metrics
 	// listener is that of the gRPC port. Set by serve.
@@ -50,6 +52,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: full, health: newHealthService()}
 	n.control = control.New(n.controlConfig())
+	n.jobs = jobs.New(n.control, full.Logger)
 	n.metrics = newMetrics(n, n.control.ReplicaStatuses)
 	return n, nil
 }
@@ -127,6 +130,9 @@ func (n *Node) serve(ctx context.Context) error {
 		grpcServer.Stop()
 		return errors.Join(err, n.control.StopReplicas())
 	}
+	jobsCtx, stopJobs := context.WithCancel(ctx)
+	defer stopJobs()
+	n.background.Go(func() { n.jobs.Run(jobsCtx) })
 	select {
 	case <-ctx.Done():
 	case err := <-served:
@@ -141,6 +147,12 @@ func explainListen(flag string, err error) error {
 	return fmt.Errorf("%w: choose another --%s, or stop the process that uses the address", err, flag)
 }
 
+// operations implements admin.Operations.
+type operations struct {
+	*control.Node
+	*jobs.Service
+}
+
 // newGRPCServer registers every service.
 func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
@@ -148,7 +160,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	n.stopPipelines = kv.Drain
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
-	admin.New(n.control, n.control, settings).Register(s)
+	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)
 	n.control.Register(s)
 	n.health.register(s)
 	reflection.Register(s)

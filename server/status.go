@@ -91,6 +91,7 @@ var statusTable = []statusRow{
 	{is: store.ErrTTLInvalid, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone, field: "ttl_ms"},
 	{is: store.ErrOpInvalid, code: codes.InvalidArgument, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: raftfsm.ErrEvictionLevel, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
+	{is: raftfsm.ErrChangeLevel, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},
 	{is: raftfsm.ErrNotSpared, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: notDone, retryAfter: time.Second},
 	{is: raftfsm.ErrBadMeta, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_INVALID, outcome: notDone},
 	{is: reqerr.ErrUnsupported, code: codes.Unimplemented, reason: ostrakapb.Reason_REASON_UNSUPPORTED, outcome: notDone},

@@ -1,7 +1,7 @@
 // Package admin serves the gRPC Admin and Cluster services: it reports the cluster's map, status and usage.
 //
 // A report on the whole cluster is merged from each node's own part. Unlike KV, the service answers on blank and
-// draining nodes too. Methods that change the cluster's membership or settings are passed to package control.
+// draining nodes too. Methods that change the cluster are passed to packages control and jobs.
 package admin
 
 import (
@@ -24,8 +24,11 @@ type Node interface {
 	// Map and Host are nil while the node is blank or starting.
 	Map() *shard.Map
 	Host() *raftfsm.Host
+	// State is nil until the node has learned one.
+	State() *raftfsm.ClusterState
 	Draining() bool
 	Superseded() bool
+	Removed() bool
 	Incarnation() uint64
 	FormatLevel() uint32
 	Eviction() raftfsm.Eviction
@@ -36,13 +39,21 @@ type Node interface {
 	LeaderHints() []*ostrakapb.LeaderHint
 }
 
-// Operations are the methods of the service that change or check the cluster. *control.Node implements them.
+// Operations are the methods of the service that change or check the cluster. *control.Node implements the first
+// group, and *jobs.Service the second.
 type Operations interface {
 	Bootstrap(context.Context, *ostrakapb.BootstrapRequest) (*ostrakapb.BootstrapResponse, error)
 	Replace(context.Context, *ostrakapb.ReplaceRequest) (*ostrakapb.ReplaceResponse, error)
 	Verify(context.Context, *ostrakapb.VerifyRequest) (*ostrakapb.VerifyResponse, error)
 	Upgrade(context.Context, *ostrakapb.UpgradeRequest) (*ostrakapb.UpgradeResponse, error)
 	Configure(context.Context, *ostrakapb.ConfigureRequest) (*ostrakapb.ConfigureResponse, error)
+
+	Change(context.Context, *ostrakapb.ChangeRequest) (*ostrakapb.ChangeResponse, error)
+	Jobs(context.Context, *ostrakapb.JobsRequest) (*ostrakapb.JobsResponse, error)
+	CancelJob(context.Context, *ostrakapb.CancelJobRequest) (*ostrakapb.CancelJobResponse, error)
+	SetBalancing(context.Context, *ostrakapb.SetBalancingRequest) (*ostrakapb.SetBalancingResponse, error)
+	Observe(context.Context, *ostrakapb.ObserveRequest) (*ostrakapb.ObserveResponse, error)
+	AddToStatus(context.Context, *raftfsm.ClusterState, *ostrakapb.StatusResponse)
 }
 
 // Settings are the parts of a node's configuration that it reports.

@@ -62,6 +62,9 @@ func (n *fakeNode) FormatLevel() uint32        { return raftfsm.FormatLevel }
 func (n *fakeNode) Eviction() raftfsm.Eviction { return raftfsm.EvictLRU }
 func (n *fakeNode) Incarnation() uint64        { return 7 }
 
+func (n *fakeNode) Removed() bool                { return false }
+func (n *fakeNode) State() *raftfsm.ClusterState { return nil }
+
 func (n *fakeNode) ReplicaStatuses() []raftfsm.Status            { return n.statuses }
 func (n *fakeNode) Replaced(_ shard.ID, id shard.ReplicaID) bool { return id == n.replaced }
 func (n *fakeNode) Address(id shard.NodeID) (string, bool)       { return string(id) + ".test:7400", true }

@@ -22,6 +22,7 @@ const (
 	stateDraining    = "draining"
 	stateUnreachable = "unreachable"
 	stateSuperseded  = "superseded"
+	stateRemoved     = "removed"
 )
 
 // States of a replica, as ReplicaStatus gives them.
@@ -39,9 +40,12 @@ const behindMax = 1024
 
 // Status implements ostrakapb.AdminServer. It is not a consistent snapshot: each node answers at its own moment.
 func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostrakapb.StatusResponse, error) {
-	m := s.node.Map()
-	if m == nil || r.GetLocal() {
+	m, state := s.node.Map(), s.node.State()
+	if m == nil || r.GetLocal() || s.node.Removed() {
 		return s.local(m), nil
+	}
+	if state != nil {
+		m = state.Map
 	}
 	parts := control.AskEach(ctx, s.node, m, func() *ostrakapb.StatusResponse { return s.local(m) },
 		func(ctx context.Context, conn *grpc.ClientConn, node shard.NodeID) (*ostrakapb.StatusResponse, error) {
@@ -52,9 +56,13 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 		Eviction: s.node.Eviction().String()}
 	shards := describeShards(m)
 	for i, described := range m.Nodes() {
-		answer.Nodes = append(answer.Nodes, nodeOf(parts[i], described))
+		node := nodeOf(parts[i], described)
+		node.Leaving = described.State == shard.NodeLeaving
+		answer.Nodes = append(answer.Nodes, node)
 		for _, part := range parts[i].GetShards() {
-			if whole := shards[shard.ID(part.GetId())]; whole != nil {
+			// A replica that has moved away may run until its node has wiped it.
+			if _, holds := m.ReplicaOn(shard.ID(part.GetId()), described.ID); holds {
+				whole := shards[shard.ID(part.GetId())]
 				whole.Replicas = append(whole.Replicas, part.GetReplicas()...)
 				whole.Alarm = cmp.Or(whole.Alarm, part.GetAlarm()) // of the leader, or one that was
 				whole.ClockStepMs = max(whole.ClockStepMs, part.GetClockStepMs())
@@ -71,7 +79,14 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 			}
 		}
 		summarize(whole)
-		answer.Shards = append(answer.Shards, whole)
+		if state != nil && state.IsRetired(described.ID) {
+			answer.RetiredShards = append(answer.RetiredShards, whole)
+		} else {
+			answer.Shards = append(answer.Shards, whole)
+		}
+	}
+	if state != nil {
+		s.AddToStatus(ctx, state, answer)
 	}
 	return answer, nil
 }
@@ -86,6 +101,8 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(),
 		MetaLeader: string(s.node.MetaLeader()), Nodes: []*ostrakapb.NodeStatus{node}}
 	switch {
+	case s.node.Removed():
+		node.State = stateRemoved
 	case s.node.Draining():
 		node.State = stateDraining
 	case s.node.Superseded():
