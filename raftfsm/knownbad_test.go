@@ -36,6 +36,7 @@ func TestKnownBadBuilds(t *testing.T) {
 		"move-counter":    "TestVersionsRiseAcrossAMove",
 		"move-time":       "TestTTLsSurviveAMove",
 		"born":            "TestEmptiedShardStaysEmpty",
+		"view-hand-over":  "TestSnapshotsDuringImports",
 		"age":             "TestStaleReadsKeepTheirWord",
 		"promise":         "TestLeaseReadsAreLinearizable",
 		"lease":           "TestLeaseReadsAreLinearizable",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -99,6 +100,23 @@ func ReadState(node *storage.Node, id shard.ReplicaID) (*ClusterState, error) {
 	return state, nil
 }
 
+// Holdings are the slots of which a replica has a complete copy.
+type Holdings = shardstate.Holdings
+
+// ReadHoldings returns the slots that a replica of a shard has, with all of its log applied. It loads the whole shard
+// into memory, and changes nothing.
+func ReadHoldings(node *storage.Node, group shard.ID, id shard.ReplicaID) (*Holdings, error) {
+	machine := offlineMachine(group, id)
+	if err := withStores(node, group, id, func(stores *storage.Replica) error { return replay(stores, machine) }); err != nil {
+		return nil, err
+	}
+	return machine.Holdings(), nil
+}
+
+func offlineMachine(group shard.ID, id shard.ReplicaID) *shardMachine {
+	return newShardMachine(group, id, NewSystemClock(), newAuditor(VerifyConfig{}))
+}
+
 // replay applies a replica's newest snapshot and log to an empty machine.
 func replay(stores *storage.Replica, m machine) error {
 	snapshots, err := stores.Snapshots.List()
@@ -121,13 +139,14 @@ func replay(stores *storage.Replica, m machine) error {
 	if err != nil {
 		return err
 	}
+	f := &fsm{machine: m, log: stores.Log}
 	for index := from; index <= last; index++ {
 		var e raft.Log
 		if err := stores.Log.GetLog(index, &e); err != nil {
 			return err
 		}
 		if e.Type == raft.LogCommand {
-			if _, err := m.Apply(index, e.Data); err != nil {
+			if _, err := f.apply(e); err != nil {
 				return err
 			}
 		}
@@ -137,7 +156,24 @@ func replay(stores *storage.Replica, m machine) error {
 
 // RecoverShard makes a replica, which holds what is left of its shard, the shard's only voter. It may be repeated.
 func RecoverShard(node *storage.Node, group shard.ID, self Member, logger *slog.Logger) error {
-	return recoverGroup(node, group, self, newShardMachine(group, self.Replica, NewSystemClock(), newAuditor(VerifyConfig{})), logger)
+	return recoverGroup(node, group, self, offlineMachine(group, self.Replica), logger)
+}
+
+// RecoverMovedShard is RecoverShard in a cluster where slots have moved. The replica then serves exactly the slots that
+// the recovered map describes, at its SlotsVersion, and takes part in no move.
+func RecoverMovedShard(node *storage.Node, described shard.Shard, self Member, logger *slog.Logger) error {
+	return recoverGroup(node, described.ID, self, &settledShard{offlineMachine(described.ID, self.Replica), described}, logger)
+}
+
+// settledShard is frozen with other slots than its log led to.
+type settledShard struct {
+	*shardMachine
+	described shard.Shard
+}
+
+func (m *settledShard) freeze(index uint64) (frozen, error) {
+	m.Settle(m.described)
+	return m.shardMachine.freeze(index)
 }
 
 // RecoverMeta is RecoverShard for the meta group, whose state becomes another one. That one must come of what ReadState

@@ -24,6 +24,8 @@ type (
 	RecoveredNode = recovery.RecoveredNode
 	// RecoveredGroup is one Raft group's part of a recovery.
 	RecoveredGroup = recovery.RecoveredGroup
+	// RecoveredSlots are slots whose owner or contents a move has left in doubt.
+	RecoveredSlots = recovery.RecoveredSlots
 )
 
 // What a recovery may lose of a group.
@@ -34,6 +36,18 @@ const (
 	LossPossible = recovery.LossPossible
 	// LossAll: no replica survived, and the shard starts empty.
 	LossAll = recovery.LossAll
+)
+
+// Which copy of some slots a recovery keeps.
+const (
+	// CopyServed is one that its shard served.
+	CopyServed = recovery.CopyServed
+	// CopyMoving is one that was set aside for a move.
+	CopyMoving = recovery.CopyMoving
+	// CopyOutdated is one from before a move to a shard that has no surviving copy.
+	CopyOutdated = recovery.CopyOutdated
+	// CopyNone means that no shard has one.
+	CopyNone = recovery.CopyNone
 )
 
 // OpenRecovery inspects the data directories of stopped nodes, and changes them no more than a start would. With

@@ -34,6 +34,9 @@ Stop every node first, and pass all surviving data directories, or copies of the
 most up-to-date replica is kept. The command shows what may be lost and asks for confirmation. The other replicas are
 then rebuilt from the kept ones, as are nodes that start with an empty directory under a lost node's ID.
 
+Slots that have moved go to the shard with the most recent complete copy, whatever the surviving map says. Unfinished
+moves and jobs are given up, and shards without slots are dropped.
+
 The rebuilt cluster has a new ID. It refuses a lost node that returns with its old data: remove that node's
 directory.`,
 		Example: `  ostraka recover --data-dir /var/lib/ostraka
@@ -43,7 +46,7 @@ directory.`,
 	flags := cmd.Flags()
 	flags.StringSliceVar(&dirs, "data-dir", nil, "data `directory` of a stopped, surviving node; repeatable")
 	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	flags.BoolVar(&emptyShards, "empty-lost-shards", false, "restart shards that have no surviving replica as empty")
+	flags.BoolVar(&emptyShards, "empty-lost-shards", false, "restart shards and slots that have no surviving copy as empty")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (failed error) {
 		if len(dirs) == 0 {
@@ -84,6 +87,14 @@ directory.`,
 	return cmd
 }
 
+// keptCopies explains RecoveredSlots.Copy.
+var keptCopies = map[string]string{
+	server.CopyServed:   "the one that this shard served",
+	server.CopyMoving:   "the one from a move; if the move's target served the slots and is lost, so are its writes",
+	server.CopyOutdated: "one from before a move: all writes since that move are lost",
+	server.CopyNone:     "none: the slots restart empty",
+}
+
 func (a *app) printRecovery(r server.RecoveryReport) error {
 	t := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "cluster %s, to be rebuilt as %s\n", r.ClusterID, r.NewClusterID)
@@ -108,6 +119,12 @@ func (a *app) printRecovery(r server.RecoveryReport) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%d of %d\t%d\t%d\t%s\t%s\n",
 			shardName(g.Shard), g.Node, g.VotersHere, g.Voters, g.LastTerm, g.LastIndex, written, loss)
+	}
+	if len(r.Slots) > 0 {
+		fmt.Fprintln(t, "\nSLOTS\tSHARD\tBY THE OLD MAP\tCOPY THAT IS KEPT")
+	}
+	for _, s := range r.Slots {
+		fmt.Fprintf(t, "%d-%d\t%d\t%d\t%s\n", s.From, s.To-1, s.Shard, s.MapShard, keptCopies[s.Copy])
 	}
 	for _, g := range r.Groups {
 		for _, why := range g.Unusable {

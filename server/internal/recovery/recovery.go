@@ -6,6 +6,9 @@
 //	  ─► meta group: its best replica becomes the only voter, with the new cluster's state ─► this decides the outcome
 //	  ─► each shard: its best replica becomes the only voter ─► wipe the others ─► node.json ─► remove the marks
 //
+// The directories may be of different ages. So the state is the newest that any of them has, and the owners of slots
+// are found from what the shards hold: see slots.go.
+//
 // The rebuilt cluster has a new ID, so nodes that were given up and return with their data cannot talk to it. An
 // interrupted recovery is finished by running it again with the same directories.
 package recovery
@@ -67,6 +70,8 @@ type RecoveryReport struct {
 	Survivors []RecoveredNode  `json:"survivors"`
 	Lost      []string         `json:"lost"`
 	Groups    []RecoveredGroup `json:"groups"`
+	// Slots lists those whose owner or contents a move has left in doubt.
+	Slots []RecoveredSlots `json:"slots,omitempty"`
 }
 
 // RecoveredNode is a node whose data directory was given.
@@ -129,7 +134,7 @@ type recoveryDir struct {
 }
 
 // Open inspects the data directories of stopped nodes and says in Report what Run would do. It changes them no more
-// than a start would. With emptyShards, shards without a surviving replica start empty; without, they are an error.
+// than a start would. With emptyShards, slots without a surviving copy start empty; without, they are an error.
 // Errors: ErrImpossible, disk.ErrLocked for a running node, and those of opening a data directory.
 func Open(dirs []string, emptyShards bool, log *slog.Logger) (r *Recovery, err error) {
 	r = &Recovery{files: disk.OS{}, log: log, survivors: make(map[shard.ID]raftfsm.Survivor)}
@@ -270,9 +275,14 @@ func (r *Recovery) recoverShard(s shard.Shard) error {
 	d := r.dirOf(who.Node)
 	held, _ := r.state.MemberOn(s.ID, who.Node)
 	if who.Replica == 0 {
-		return raftfsm.RecoverEmpty(d.disks, s.ID, held)
+		if err := raftfsm.RecoverEmpty(d.disks, s.ID, held); err != nil || s.SlotsEpoch == 0 {
+			return err
+		}
 	}
-	return raftfsm.RecoverShard(d.disks, s.ID, held, r.log)
+	if s.SlotsEpoch == 0 {
+		return raftfsm.RecoverShard(d.disks, s.ID, held, r.log)
+	}
+	return raftfsm.RecoverMovedShard(d.disks, s, held, r.log)
 }
 
 // rebuildNode wipes a node's replicas that do not continue, and makes it a member of the rebuilt cluster.
