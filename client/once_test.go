@@ -181,32 +181,28 @@ func TestAShardForgets(t *testing.T) {
 	}
 }
 
-// The key of a write that may have been done is another shard's when it is to be sent again: that one can't know.
-func TestAKeyMovesWhileItsWriteMayBeDone(t *testing.T) {
-	f := newOnceCluster(t, 1, 1)
+// The key's new shard cannot know whether the write was applied.
+func TestShardIsRemovedWhileItsWriteIsInDoubt(t *testing.T) {
+	f := newOnceCluster(t, 1, 2)
 	c := f.client()
 	n1 := f.node("n1")
 	var sent atomic.Int32
 	n1.play(func(ctx context.Context, req any) (any, error) {
-		switch {
-		case !isWrite(req):
+		if _, isSet := req.(*ostrakapb.SetRequest); !isSet {
 			return nil, nil
-		case sent.Add(1) == 1:
+		}
+		switch sent.Add(1) {
+		case 1:
 			n1.carryOut(ctx, req)
 			return nil, detailed(&ostrakapb.ErrorDetail{Reason: ostrakapb.Reason_REASON_OUTCOME_UNKNOWN})
-		case sent.Load() > 2:
-			return nil, nil
+		case 2:
+			f.setMap(2, []shard.NodeID{"n1"}, 1)
+			return nil, detailed(notDone(ostrakapb.Reason_REASON_STALE_EPOCH))
 		}
-		f.setMap(2, []shard.NodeID{"n1"}, 256)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		for i := range 256 {
-			f.leaders[shard.ID(i+1)] = "n1"
-		}
-		return nil, detailed(notDone(ostrakapb.Reason_REASON_STALE_EPOCH))
+		return nil, nil
 	})
 	key := []byte("k")
-	for shard.SlotOf(key) < shard.SlotCount/2 { // the first shard keeps the first slots
+	for c.ShardOf(key) != 2 {
 		key = append(key, 'k')
 	}
 	_, err := c.Set(t.Context(), key, nil)
