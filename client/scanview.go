@@ -16,9 +16,10 @@ import (
 // scan.
 //
 // A node keeps overwritten values for the snapshot for up to an hour, and up to a quarter of the shard's size or 16
-// MiB, whichever is more. Beyond that, or if the node reaches its memory limit or stops, the scan ends with
-// [ErrScanLost]; a leader change does no harm. If two snapshots are acceptable, continue with a new scan [After] the
-// last key. Consume the items promptly: a shard serves at most 16 such scans at once.
+// MiB, whichever is more. Unread keys that move to another shard count too. Beyond that, if the node reaches its memory
+// limit or stops, or a minute after its replica was removed, the scan ends with [ErrScanLost]; a leader change does no
+// harm. If two snapshots are acceptable, continue with a new scan [After] the last key. Consume the items promptly: a
+// shard serves at most 16 such scans at once.
 func Consistent() ScanOption { return scanOption(func(o *scanOptions) { o.consistent = true }) }
 
 // scanView is the stream over which one shard's part of a consistent scan comes. The node keeps the shard's moment until the stream ends.

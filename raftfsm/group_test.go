@@ -92,6 +92,28 @@ func TestViewsEndWithTheirStore(t *testing.T) {
 	})
 }
 
+func TestViewsOutliveARemovedReplicaForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := newTestCluster(t, 1, 1, 1, nil).leader(1)
+		node.mustSet(1, "a", "v")
+		node.mustSet(1, "b", "v")
+		r, err := node.group(1).Read(t.Context(), Demand{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		v, err := r.Freeze(nil, nil)
+		if err := errors.Join(err, node.host.Drop(1)); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []error{nil, store.ErrViewBroken} {
+			time.Sleep(scanGrace * 2 / 3) // virtual
+			if _, err := v.Scan(1, func(_, _ []byte, _ store.Meta) bool { return true }); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+	})
+}
+
 func TestFollowersNameTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, 3, 3, 1, nil)

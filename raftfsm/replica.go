@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/hashicorp/raft"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
 )
 
 // replica runs one replica of one group: raft over its stores and transport, and what it replicates. Group and
@@ -318,7 +320,7 @@ func (r *replica) stop() error {
 		return nil
 	}
 	r.current.Store(nil)
-	return l.end()
+	return l.end(scanGrace)
 }
 
 // restart ends the current life and begins another over the same stores.
@@ -333,16 +335,21 @@ func (r *replica) restart(reason string) error {
 	r.restarts.Add(1)
 	// Nobody may ask a life that is over: its term stands still while the next one votes.
 	r.current.Store(nil)
-	if err := l.end(); err != nil {
+	if err := l.end(0); err != nil {
 		return err
 	}
 	return r.begin()
 }
 
-func (l *life) end() error {
+// scanGrace is how long open range views outlive their replica, so that its removal does not end consistent scans.
+// They keep the whole store in memory.
+const scanGrace = time.Minute
+
+// end stops a life, and breaks its range views after grace.
+func (l *life) end(grace time.Duration) error {
 	l.cancel()
 	if m, ok := l.fsm.machine.(*shardMachine); ok {
-		m.Store().BreakRanges()
+		breakRangesAfter(m.Store(), grace)
 	}
 	// A leader whose followers have no room for its entries answers none, and leads on. Cut off from them it steps down, and answers all.
 	cut := time.AfterFunc(answerElections*l.replica.host.cfg.Timing.Election, func() { _ = l.facade.Close() })
@@ -354,6 +361,19 @@ func (l *life) end() error {
 	// Before waiting: raft's goroutines may be in calls to peers, which end with the facade.
 	err := l.facade.Close()
 	return errors.Join(ended.Error(), err, l.stores.Close())
+}
+
+func breakRangesAfter(s *store.Store, grace time.Duration) {
+	if grace == 0 {
+		s.BreakRanges()
+		return
+	}
+	viewed := weak.Make(s) // only its views may keep it
+	time.AfterFunc(grace, func() {
+		if s := viewed.Value(); s != nil {
+			s.BreakRanges()
+		}
+	})
 }
 
 // followLeadership makes each new term of leadership ready and withdraws it when it is lost. raft overrides

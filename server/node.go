@@ -21,6 +21,7 @@ import (
 	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/jobs"
+	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/recovery"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -38,8 +39,8 @@ type Node struct {
 	metrics *metrics
 	// listener is that of the gRPC port. Set by serve.
 	listener *connlimit.Listener
-	// stopPipelines asks the clients of running streams to close them. Set by newGRPCServer.
-	stopPipelines func()
+	// kv is set by newGRPCServer.
+	kv *kvgrpc.Service
 	// background joins the goroutines that serve.
 	background sync.WaitGroup
 }
@@ -69,7 +70,7 @@ func (n *Node) controlConfig() control.Config {
 			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax,
 			OnMove: func(r raftfsm.MoveResult, fenced time.Duration) { n.metrics.moveEnded(r, fenced) }},
 		OnResize:    n.reserveDescriptors,
-		OnRemoved:   func() { n.stopPipelines() },
+		OnRemoved:   func() { n.kv.DrainRemoved() },
 		OnReadiness: n.health.report,
 	}
 }
@@ -157,7 +158,7 @@ type operations struct {
 func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
 	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
-	n.stopPipelines = kv.Drain
+	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
 	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)
@@ -194,7 +195,7 @@ func (n *Node) drain(s *grpc.Server) {
 	defer cancel()
 	n.control.Drain(ctx)
 	n.health.shutdown()
-	n.stopPipelines()
+	n.kv.Drain()
 	stopped := make(chan struct{})
 	n.background.Go(func() { s.GracefulStop(); close(stopped) })
 	if err := n.control.ClosePeers(); err != nil {

@@ -122,8 +122,10 @@ func (s *Service) sendPages(stream scanStream, request *pb.ScanRequest,
 			case <-broken:
 				return store.ErrViewBroken
 			case <-draining:
-				draining, timeoutErr = nil, reqerr.ErrDraining
-				timeout.Reset(scanDrainGrace)
+				if draining = nil; !s.removed.Load() {
+					timeoutErr = reqerr.ErrDraining
+					timeout.Reset(scanDrainGrace)
+				}
 			case <-timeout.C:
 				return timeoutErr
 			}

@@ -11,6 +11,7 @@ package kvgrpc
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -57,6 +58,7 @@ type Service struct {
 
 	drain    sync.Once
 	draining chan struct{}
+	removed  atomic.Bool
 }
 
 // New returns a Service.
@@ -70,6 +72,12 @@ func (s *Service) Drain() {
 	if s.cfg.Router != nil {
 		s.cfg.Router.Drain()
 	}
+}
+
+// DrainRemoved is Drain for a node that was removed from its cluster. It keeps running, so open scans may finish.
+func (s *Service) DrainRemoved() {
+	s.removed.Store(true)
+	s.Drain()
 }
 
 // ReadDelays returns how pipelined reads have fared in their queues.
