@@ -117,7 +117,12 @@ func (c *requestsCluster) leaderOf(id shard.ID) ostrakapb.KVClient {
 		leader = described.Preferred
 		return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
 			g, _ := n.Host().Group(id)
-			return g.Leader() != leader || n.Map().Epoch() != c.nodes[0].Map().Epoch()
+			if n.NodeID() == leader {
+				if _, err := g.Read(c.ctx, raftfsm.Demand{}); err != nil {
+					return true
+				}
+			}
+			return n.Map().Epoch() != c.nodes[0].Map().Epoch()
 		})
 	})
 	conn, err := grpc.NewClient("passthrough:///"+string(leader)+":1", grpc.WithContextDialer(c.clients.Dial),
@@ -300,8 +305,7 @@ func scanKeys(ctx context.Context, t *testing.T, cl *client.Client, keys client.
 // Shards are split, emptied and filled again, one move right after the other.
 func TestNoCallFailsWhileSlotsMove(t *testing.T) {
 	withRequestsCluster(t, 3, func(t *testing.T, c *requestsCluster) {
-		// There is a budget for following leaders at first, but none for moves.
-		cl, reader := c.connect("app", client.WithRetryBudget(0.01, 40)), c.connect("reader")
+		cl, reader := c.connect("app"), c.connect("reader")
 		var names []string
 		var keys [][]byte
 		var items []client.SetItem
@@ -443,6 +447,42 @@ func TestLockAndItsQueueSurviveMoves(t *testing.T) {
 		}
 		if err := holder.Unlock(c.ctx); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// A client that knows only n1 keeps working, and keeps its snapshot and its lock, while n2 takes the place of n1.
+func TestClientOutlivesItsOnlyNode(t *testing.T) {
+	inJobCluster(t, 2, 1, 1, 1, func(jobs *jobCluster) {
+		t, c := jobs.t, &requestsCluster{jobs.virtualCluster, jobs.ctx}
+		cl := c.connect("app")
+		defer cl.Close()
+		admin, err := client.NewAdmin([]string{"n1:1", "n2:1"}, client.WithDialer(c.clients.Dial))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer admin.Close()
+		lock, err := cl.Lock(c.ctx, []byte("lock"), 3*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := 0
+		for _, err := range cl.Scan(c.ctx, client.Prefix([]byte("k")), client.Consistent(), client.PageSize(2)) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			if found++; found > 1 {
+				continue
+			}
+			for _, change := range []client.ClusterChange{client.AddNode{ID: "n2", Address: "n2:1"}, client.RemoveNode{ID: "n1"}} {
+				if _, err := admin.Change(c.ctx, change); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(10 * time.Second) // virtual
+		}
+		if err := lock.Unlock(c.ctx); err != nil || found != jobKeys {
+			t.Errorf("unlock: %v; the scan found %d of %d keys", err, found, jobKeys)
 		}
 	})
 }

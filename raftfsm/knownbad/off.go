@@ -53,6 +53,8 @@ const (
 	SnapshotKey = false
 	// RetryTable: a write that is sent again is done again, whatever is known of its first sending.
 	RetryTable = false
+	// EpochUnchecked: a node routes a request by its own map, whatever map or session the caller had.
+	EpochUnchecked = false
 	// Downtime: a new leader does not count the time without a leader against TTLs.
 	Downtime = false
 	// OneClock: a new leader goes by the fastest of the clocks that it has read.

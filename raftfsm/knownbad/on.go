@@ -35,6 +35,7 @@ var (
 	ApplyOrder     = on("apply-order")
 	SnapshotKey    = on("snapshot-key")
 	RetryTable     = on("retry-table")
+	EpochUnchecked = on("epoch-unchecked")
 	Downtime       = on("downtime")
 	OneClock       = on("one-clock")
 	Fence          = on("fence")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -60,7 +61,7 @@ func (c *Call) route(r *request) (target, error) {
 			c.targets[id] = to
 		}
 	}
-	if err := c.checkRoute(r, &to); err != nil {
+	if err := c.checkRoute(r, &to); err != nil && !knownbad.EpochUnchecked {
 		return to, reqerr.AtShard(id, err)
 	}
 	return to, nil
