@@ -1,16 +1,26 @@
 package e2e
 
 import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/raftfsm"
 )
 
-// TestRollingUpgrade takes a cluster of an earlier build under load to this one, node by node, back again, and forth for good: make test-upgrade
-// FROM=COMMIT. The clients are this build's.
+// TestRollingUpgrade takes a cluster of an earlier build under load to this one, node by node, back again, and forth
+// for good. Then it reshards the cluster under clients of both builds. Run it with make test-upgrade FROM=COMMIT.
 func TestRollingUpgrade(t *testing.T) {
 	from := os.Getenv("OSTRAKA_TEST_FROM")
 	if from == "" {
@@ -35,16 +45,100 @@ func TestRollingUpgrade(t *testing.T) {
 	roll(binary)
 	roll(earlier) // nothing was written that it can't read, as long as nobody raises the format level
 	roll(binary)
-	if status, stdout, stderr := ostraka(t, "", "cluster", "upgrade", "--endpoints", c.Endpoints()[0]); status != 0 {
-		t.Fatalf("status %d: %s%s", status, stdout, stderr)
+	endpoints := "--endpoints=" + strings.Join(c.Endpoints(), ",")
+	change := func(args ...string) {
+		t.Helper()
+		if status, stdout, stderr := ostraka(t, "", append(args, endpoints)...); status != 0 {
+			t.Fatalf("%v: status %d: %s%s", args, status, stdout, stderr)
+		}
 	}
-	l.progress(300)
+	old := startEarlierClient(t, earlier, endpoints)
+	if await(t, c, cluster.Healthy).FormatLevel < raftfsm.ChangeLevel {
+		status, _, stderr := ostraka(t, "", "cluster", "reshard", "--shards=6", endpoints)
+		if status == 0 || !strings.Contains(stderr, "ostraka cluster upgrade") {
+			t.Fatalf("a reshard before the upgrade: status %d: %s", status, stderr)
+		}
+	}
+	change("cluster", "upgrade")
+	for _, shards := range []int{6, 1, 4} {
+		change("cluster", "reshard", fmt.Sprint("--shards=", shards))
+		if got := len(await(t, c, cluster.Healthy).Shards); got != shards {
+			t.Fatalf("%d shards, want %d", got, shards)
+		}
+		l.progress(300)
+	}
+	old.end()
 	kill(t, c.Nodes()[0])
 	l.progress(100)
 	restart(t, c.Nodes()[0])
 	await(t, c, cluster.Healthy)
 	l.end(connect(t, c))
 	await(t, c, cluster.Converged)
+}
+
+// earlierClient is one process of an earlier build that increments counters and scans them, over one connection and
+// with a map from before the reshard.
+type earlierClient struct {
+	stop    atomic.Bool
+	running sync.WaitGroup
+}
+
+const earlierCounters = 24
+
+func startEarlierClient(t *testing.T, binary, endpoints string) *earlierClient {
+	t.Helper()
+	repl := exec.CommandContext(testContext(t), binary, "repl", endpoints, "--timeout=30s")
+	var stderr bytes.Buffer
+	repl.Stderr = &stderr
+	commands, inErr := repl.StdinPipe()
+	answers, outErr := repl.StdoutPipe()
+	if err := errors.Join(inErr, outErr, repl.Start()); err != nil {
+		t.Fatal(err)
+	}
+	e, lines, began := new(earlierClient), bufio.NewScanner(answers), make(chan struct{})
+	e.running.Go(func() {
+		round, err := 1, earlierRound(commands, lines, 1)
+		close(began)
+		for err == nil && !e.stop.Load() {
+			round++
+			err = earlierRound(commands, lines, round)
+		}
+		commands.Close()
+		_, _ = io.Copy(io.Discard, answers) // the rest of a round that failed
+		if err := errors.Join(err, repl.Wait()); err != nil {
+			t.Errorf("the earlier build's client, round %d: %v: %s", round, err, &stderr)
+		}
+		t.Logf("the earlier build's client made %d increments and %d scans", round*earlierCounters, 3*round)
+	})
+	t.Cleanup(e.end)
+	<-began
+	return e
+}
+
+func (e *earlierClient) end() {
+	e.stop.Store(true)
+	e.running.Wait()
+}
+
+// earlierRound increments each counter to round, and finds them all with each kind of scan.
+func earlierRound(commands io.Writer, answers *bufio.Scanner, round int) error {
+	var script strings.Builder
+	var sums, items []string
+	for i := range earlierCounters {
+		fmt.Fprintf(&script, "incr earlier-%02d\n", i)
+		sums, items = append(sums, fmt.Sprint(round)), append(items, fmt.Sprintf("earlier-%02d\t%d", i, round))
+	}
+	// The last command answers with one line, so that a scan that misses keys does not leave the test waiting.
+	script.WriteString("scan earlier-\nscan earlier- --consistent\nscan earlier- --stale --max-age 1us\nincr earlier-00 0\n")
+	if _, err := io.WriteString(commands, script.String()); err != nil {
+		return err
+	}
+	for i, want := range slices.Concat(sums, items, items, items, sums[:1]) {
+		if !answers.Scan() || answers.Text() != want {
+			return fmt.Errorf("line %d is %q, want %q", i+1, answers.Text(), want)
+		}
+	}
+	return nil
 }
 
 // buildOf builds a commit.
