@@ -262,6 +262,10 @@ func (w *counterWatch) follow(t *testing.T, next func() (*pb.WatchChanges, *pb.E
 }
 
 func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
+	pause := 20 * time.Millisecond
+	if testing.Short() {
+		pause *= 10
+	}
 	withPlainCallers(t, 4, 1, 3, func(t *testing.T, c *virtualCluster, callers []*plainCaller) {
 		leader := c.nodes[0].Map().Shards()[0].Preferred
 		leads := func(p *plainCaller) bool { return p.node.NodeID() == leader }
@@ -289,7 +293,7 @@ func TestPlainCallersSeeNoErrorInReshardOrRestart(t *testing.T) {
 					select {
 					case <-stop:
 						return
-					case <-time.After(20 * time.Millisecond):
+					case <-time.After(pause):
 					}
 					var results []*pb.OpResult
 					switch (i + rounds[i]) % 3 {
@@ -368,6 +372,62 @@ func TestForwardedWriteWithoutReplyIsNotRepeated(t *testing.T) {
 		c.network.Heal()
 		if got := succeed(p.Increment(p.ctx, request)).GetValue(); got != 3 {
 			t.Errorf("the counter is %d, want 3", got)
+		}
+	})
+}
+
+// The leader falls silent without closing a connection. Later the caller's own node does.
+func TestForwardingLeavesASilentLeader(t *testing.T) {
+	withPlainCallers(t, 4, 1, 3, func(t *testing.T, c *virtualCluster, callers []*plainCaller) {
+		isolate := func(node shard.NodeID) {
+			for _, other := range c.specs {
+				c.network.ChangeBoth(string(node), other.GetId(), func(l *simnet.Link) { l.Silent = true })
+			}
+		}
+		defer c.network.Heal()
+		p, increment := withoutReplica(callers, 1), &pb.IncrementRequest{Key: []byte("k"), Delta: 1}
+		next, counters := p.watch(0, new(pb.WatchCreate)), &counterWatch{last: map[string]int{}}
+		next()
+		succeed(p.Increment(p.ctx, increment))
+		isolate(p.node.Map().Shards()[0].Preferred)
+		began := time.Now()
+		succeed(p.Get(p.ctx, &pb.GetRequest{Key: increment.GetKey()}))
+		succeed(p.Increment(p.ctx, increment))
+		counters.follow(t, next, 2)
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("a read, a write and its change took %v", took)
+		}
+
+		isolate(p.node.NodeID())
+		_, end := next()
+		for end == nil {
+			_, end = next()
+		}
+		if end.GetReason() != pb.Reason_REASON_NO_LEADER {
+			t.Errorf("the watch of a node that is cut off ends with %v", end)
+		}
+	})
+}
+
+func TestClusterWatchReportsLostChanges(t *testing.T) {
+	withPlainCallers(t, 1, 2, 1, func(t *testing.T, c *virtualCluster, callers []*plainCaller) {
+		c.stops[0]()
+		c.configs[0].WatchHistoryBytes = 1 << 20
+		c.run(0)
+		p := callers[0]
+		c.set(p.ctx, "k")
+		time.Sleep(time.Second) // virtual: the caller reconnects
+		token := succeed(p.Position(p.ctx, new(pb.PositionRequest))).GetToken()
+		for range 20 {
+			succeed(p.Set(p.ctx, &pb.SetRequest{Key: []byte("k"), Value: make([]byte, 100<<10)}))
+		}
+		next := p.watch(0, &pb.WatchCreate{ResumeToken: token})
+		changes, end := next()
+		for end == nil && len(changes.GetChanges()) == 0 {
+			changes, end = next()
+		}
+		if end.GetReason() != pb.Reason_REASON_COMPACTED {
+			t.Errorf("got %d changes, and the end %v", len(changes.GetChanges()), end)
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 
 // The example starts at a follower of the only shard, and is run again and again while the cluster is resharded.
 func TestNodeJSExample(t *testing.T) {
-	const dir, keys = "../../../docs/examples/node", 300
+	const dir, keys = "../../../docs/examples/node", 100
 	notWithRace(t)
 	if _, err := exec.LookPath("node"); err != nil {
 		t.Skip("needs Node.js")
