@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -33,6 +34,9 @@ type disks struct {
 
 func newDisks() disks { return disks{disk.NewMem(), storage.NewMemory()} }
 
+// crash returns what a power failure would leave now.
+func (d disks) crash() disks { return disks{d.files.(*disk.Mem).Crash(), d.memory.Clone()} }
+
 // testNode is a Node with real replicas on a simulated network and disk. It runs in virtual time or in real time.
 type testNode struct {
 	t       *testing.T
@@ -42,6 +46,10 @@ type testNode struct {
 	disks   disks
 	peers   []string
 	problem atomic.Pointer[string] // why it is not ready; nil: it is
+	unready atomic.Int32           // counts reports that it is not
+
+	zone      string
+	maxMemory int64
 
 	node   *Node // nil while stopped
 	server *grpc.Server
@@ -93,12 +101,14 @@ func openNode(t *testing.T, files disk.FS) *Node {
 func (n *testNode) start() {
 	n.t.Helper()
 	cfg := testConfig(n.t, n.spec.GetId(), n.disks)
+	cfg.Zone, cfg.Host.MaxMemory = n.zone, n.maxMemory
 	cfg.Listen, cfg.Peers, cfg.Dial = n.spec.GetAddress(), n.peers, n.host.Dial
 	cfg.OnReadiness = func(ready bool, problem string) {
 		if ready {
 			n.problem.Store(nil)
 		} else {
 			n.problem.Store(&problem)
+			n.unready.Add(1)
 		}
 	}
 	n.node, n.server = New(cfg), grpc.NewServer(grpc.WaitForHandlers(true))
@@ -144,6 +154,13 @@ func (n *testNode) stop() {
 	time.Sleep(10 * time.Millisecond) // for Serve to close the listener, if it had not begun
 }
 
+// kill ends the node without a word to its peers.
+func (n *testNode) kill() {
+	n.host.Close()
+	n.stop()
+	n.host = n.network.Host(strings.TrimSuffix(n.spec.GetAddress(), ":1"))
+}
+
 func (n *testNode) restart() { n.stop(); n.start() }
 
 func (n *testNode) wipe() { n.stop(); n.disks = newDisks(); n.start() }
@@ -164,6 +181,11 @@ func (n *testNode) bootstrap(req *ostrakapb.BootstrapRequest) (*ostrakapb.Bootst
 	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
 	defer cancel()
 	return n.node.Bootstrap(ctx, req)
+}
+
+// bootstrapOf is the request that makes a cluster of one node.
+func bootstrapOf(n *testNode) *ostrakapb.BootstrapRequest {
+	return &ostrakapb.BootstrapRequest{Nodes: []*ostrakapb.NodeSpec{n.spec}}
 }
 
 // listenSilently returns an address that takes connections and says nothing.

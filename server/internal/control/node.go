@@ -225,10 +225,6 @@ func (n *Node) resume() error {
 	n.reportReadiness(false, reqerr.NoMap(n).Error())
 	switch id.Phase {
 	case identity.Blank:
-		if len(n.cfg.Join) > 0 {
-			n.cfg.Logger.Info("asking to join a cluster", "at", n.cfg.Join, "address", n.advertisedAddress())
-			return nil
-		}
 		message := reqerr.ErrNotBootstrapped.Error()
 		if n.cfg.Expect > 0 || len(n.cfg.Join) > 0 {
 			message = "this node belongs to no cluster yet, and is contacting its peers"
