@@ -2267,8 +2267,10 @@ type MapShard struct {
 	Preferred string                 `protobuf:"bytes,4,opt,name=preferred,proto3" json:"preferred,omitempty"`
 	// The epoch at which slots last moved into or out of the shard, and the shard's version at that move. Both are 0 if
 	// none ever did.
-	SlotsEpoch    uint64 `protobuf:"varint,5,opt,name=slots_epoch,json=slotsEpoch,proto3" json:"slots_epoch,omitempty"`
-	SlotsVersion  uint64 `protobuf:"varint,6,opt,name=slots_version,json=slotsVersion,proto3" json:"slots_version,omitempty"`
+	SlotsEpoch   uint64 `protobuf:"varint,5,opt,name=slots_epoch,json=slotsEpoch,proto3" json:"slots_epoch,omitempty"`
+	SlotsVersion uint64 `protobuf:"varint,6,opt,name=slots_version,json=slotsVersion,proto3" json:"slots_version,omitempty"`
+	// The epoch of the first map that has the shard; 0 if the cluster was formed with it.
+	CreatedEpoch  uint64 `protobuf:"varint,7,opt,name=created_epoch,json=createdEpoch,proto3" json:"created_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2341,6 +2343,13 @@ func (x *MapShard) GetSlotsEpoch() uint64 {
 func (x *MapShard) GetSlotsVersion() uint64 {
 	if x != nil {
 		return x.SlotsVersion
+	}
+	return 0
+}
+
+func (x *MapShard) GetCreatedEpoch() uint64 {
+	if x != nil {
+		return x.CreatedEpoch
 	}
 	return 0
 }
@@ -2985,7 +2994,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"MapReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05voter\x18\x03 \x01(\bR\x05voter\"\xe1\x01\n" +
+	"\x05voter\x18\x03 \x01(\bR\x05voter\"\x86\x02\n" +
 	"\bMapShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12-\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x15.ostraka.v1.SlotRangeR\x06ranges\x122\n" +
@@ -2993,7 +3002,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\tpreferred\x18\x04 \x01(\tR\tpreferred\x12\x1f\n" +
 	"\vslots_epoch\x18\x05 \x01(\x04R\n" +
 	"slotsEpoch\x12#\n" +
-	"\rslots_version\x18\x06 \x01(\x04R\fslotsVersion\"\x7f\n" +
+	"\rslots_version\x18\x06 \x01(\x04R\fslotsVersion\x12#\n" +
+	"\rcreated_epoch\x18\a \x01(\x04R\fcreatedEpoch\"\x7f\n" +
 	"\aMapNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +

@@ -23,7 +23,7 @@ func EncodeMap(m *shard.Map) *Map {
 	}
 	for _, s := range m.Shards() {
 		described := &MapShard{Id: uint32(s.ID), Preferred: string(s.Preferred),
-			SlotsEpoch: uint64(s.SlotsEpoch), SlotsVersion: s.SlotsVersion}
+			SlotsEpoch: uint64(s.SlotsEpoch), SlotsVersion: s.SlotsVersion, CreatedEpoch: uint64(s.CreatedEpoch)}
 		for _, r := range s.Ranges {
 			described.Ranges = append(described.Ranges, &SlotRange{From: uint32(r.From), To: uint32(r.To)})
 		}
@@ -66,7 +66,8 @@ func DecodeMap(p *Map) (*shard.Map, error) {
 
 func decodeShard(p *MapShard) (shard.Shard, error) {
 	s := shard.Shard{ID: shard.ID(p.GetId()), Preferred: shard.NodeID(p.GetPreferred()),
-		SlotsEpoch: shard.Epoch(p.GetSlotsEpoch()), SlotsVersion: p.GetSlotsVersion()}
+		SlotsEpoch: shard.Epoch(p.GetSlotsEpoch()), SlotsVersion: p.GetSlotsVersion(),
+		CreatedEpoch: shard.Epoch(p.GetCreatedEpoch())}
 	for _, r := range p.GetRanges() {
 		// Checked before they are narrowed: 65537 must not pass for slot 1.
 		if r.GetFrom() >= r.GetTo() || r.GetTo() > shard.SlotCount {

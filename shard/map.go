@@ -79,6 +79,8 @@ type Shard struct {
 	// at that move. Both are 0 if none ever did.
 	SlotsEpoch   Epoch  `msgpack:",omitempty"`
 	SlotsVersion uint64 `msgpack:",omitempty"`
+	// CreatedEpoch is the epoch of the first map that has the shard; 0 if the cluster was formed with it.
+	CreatedEpoch Epoch `msgpack:",omitempty"`
 }
 
 // Slots is the number of slots the shard owns.

@@ -42,6 +42,11 @@ func (m *Map) WithMoved(move SlotMove, fromVersion, toVersion uint64) (*Map, err
 	return NewMap(m.epoch+1, m.nodes, shards)
 }
 
+// HasShardsSince reports whether the map has a shard that the map of an earlier epoch lacks.
+func (m *Map) HasShardsSince(epoch Epoch) bool {
+	return slices.ContainsFunc(m.shards, func(s Shard) bool { return s.CreatedEpoch > epoch })
+}
+
 // SlotsIn lists the slots of ranges, in their order.
 func SlotsIn(ranges []Range) []uint16 {
 	slots := make([]uint16, 0, countSlots(ranges))
