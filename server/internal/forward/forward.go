@@ -26,7 +26,8 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// MetadataKey marks a forwarded call in gRPC metadata. A node does not forward such a call again.
+// MetadataKey marks a forwarded call in gRPC metadata, with its caller's address. A node does not forward such a call
+// again.
 const MetadataKey = "ostraka-forwarded"
 
 // ErrUnreachable means that no node that can serve a request has answered. Nothing was done.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	pb "github.com/ostraka-db/ostraka/proto"
@@ -97,7 +98,11 @@ func (p *peers) close() {
 
 // outgoing adds the metadata of a forwarded call.
 func (r *Router) outgoing(ctx context.Context) context.Context {
-	return metadata.NewOutgoingContext(ctx, metadata.Pairs(MetadataKey, "1", pb.ClusterIDKey, r.cfg.Node.ClusterID()))
+	caller := "-"
+	if from, ok := peer.FromContext(ctx); ok {
+		caller = from.Addr.String()
+	}
+	return metadata.NewOutgoingContext(ctx, metadata.Pairs(MetadataKey, caller, pb.ClusterIDKey, r.cfg.Node.ClusterID()))
 }
 
 // callError interprets the error of a call to a node. mayHaveWritten means that the call was a write, and was sent.

@@ -3,13 +3,16 @@ package kvgrpc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/shard"
@@ -50,11 +53,7 @@ func (s *Service) Watch(stream watchStream) error {
 	if err != nil {
 		return err
 	}
-	var address string
-	if from, ok := peer.FromContext(ctx); ok {
-		address = from.Addr.String()
-	}
-	watches, err := call.OpenWatch(shard.ID(first.GetShard()), address)
+	watches, err := call.OpenWatch(shard.ID(first.GetShard()), clientAddress(ctx))
 	// Shard 0, the whole cluster, is refused like any that is not here. A Watch has no epoch, but a caller that names
 	// both cluster and shard routes by a map, and must be told that it is stale.
 	hasMap := first.GetShard() != 0 && callerOf(ctx).ClusterID != ""
@@ -70,6 +69,17 @@ func (s *Service) Watch(stream watchStream) error {
 	}
 	s.cfg.Spawn(func() { watches.Stop(receiveWatchRequests(stream, watches)) })
 	return watches.Run(ctx, &watchSink{stream, s.cfg.Explainer, new(pb.WatchResponse)}, s.draining)
+}
+
+// clientAddress tells a client's connection from others, also if another node relays it.
+func clientAddress(ctx context.Context) (address string) {
+	if from, ok := peer.FromContext(ctx); ok {
+		address = from.Addr.String()
+	}
+	if relayed := metadata.ValueFromIncomingContext(ctx, forward.MetadataKey); len(relayed) > 0 {
+		address = fmt.Sprintf("%.64s via %s", relayed[0], address)
+	}
+	return address
 }
 
 // receiveWatchRequests returns nil when the client closes its side.
