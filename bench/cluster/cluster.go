@@ -13,8 +13,8 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
-// Options describe a cluster: its Binary and Dir, and optionally Nodes (3), Shards, Replicas, ServerArgs, HTTP
-// listeners, the nodes' Hosts, and a command to Wrap each process in.
+// Options describe a cluster: its Binary and Dir, and optionally Nodes (3), blank Spares, Shards, Replicas,
+// ServerArgs, HTTP listeners, the nodes' Hosts, and a command to Wrap each process in.
 type Options local.Options
 
 // Cluster is a set of processes that form one cluster.

@@ -19,5 +19,7 @@
 //	watches     of the unique keys and the sets: see watching
 //	probes      one key in many slots each, written all the time, to measure how long writes stand still
 //
+// An Operator changes the cluster meanwhile: its nodes, shards and replicas.
+//
 // A run is New, Begin, whatever is done to the cluster, with a Rest and CheckContents now and then, End, CheckContents, Close.
 package workload

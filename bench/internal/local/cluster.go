@@ -30,6 +30,8 @@ type Options struct {
 	Dir string
 	// Nodes is how many; default 3. They are called n1, n2, ….
 	Nodes int
+	// Spares is how many more processes run, but are left blank by the bootstrap. They come last in all lists.
+	Spares int
 	// Shards and Replicas of the bootstrap; 0: the binary's defaults.
 	Shards, Replicas int
 	// ServerArgs are given to every `ostraka server`.
@@ -90,7 +92,7 @@ func Blank(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{opts: opts}
-	for i := range opts.Nodes {
+	for i := range opts.Nodes + opts.Spares {
 		id := fmt.Sprintf("n%d", i+1)
 		p := &Process{ID: id, Address: addresses[2*i], Binary: opts.Binary, args: opts.ServerArgs,
 			DataDir: filepath.Join(opts.Dir, id), LogPath: filepath.Join(opts.Dir, id+".log")}
@@ -119,10 +121,10 @@ const hostPort = 7400
 // addresses returns two for each node.
 func (o *Options) addresses() ([]string, error) {
 	if o.Hosts == nil {
-		return FreeAddresses(2 * o.Nodes)
+		return FreeAddresses(2 * (o.Nodes + o.Spares))
 	}
-	if len(o.Hosts) != o.Nodes {
-		return nil, fmt.Errorf("%d hosts for %d nodes", len(o.Hosts), o.Nodes)
+	if len(o.Hosts) != o.Nodes+o.Spares {
+		return nil, fmt.Errorf("%d hosts for %d nodes", len(o.Hosts), o.Nodes+o.Spares)
 	}
 	var addresses []string
 	for _, host := range o.Hosts {
@@ -163,10 +165,10 @@ func FreeAddress() (string, error) {
 // Bootstrap makes the running processes one cluster and waits until every shard has a leader.
 func (c *Cluster) Bootstrap(ctx context.Context) error {
 	spec := client.BootstrapSpec{Shards: c.opts.Shards, Replicas: c.opts.Replicas}
-	for _, p := range c.nodes {
+	for _, p := range c.nodes[:c.opts.Nodes] {
 		spec.Nodes = append(spec.Nodes, client.NodeSpec{ID: p.ID, Address: p.Address})
 	}
-	admin, err := client.NewAdmin(c.Endpoints())
+	admin, err := client.NewAdmin(c.Endpoints()[:c.opts.Nodes])
 	if err != nil {
 		return err
 	}
@@ -180,8 +182,11 @@ func (c *Cluster) Bootstrap(ctx context.Context) error {
 
 // Led holds for a status in which every shard has a leader.
 func Led(s *client.Status) bool {
-	return len(s.Shards) > 0 && !slices.ContainsFunc(s.Shards, func(sh client.ShardStatus) bool { return sh.Leader == "" })
+	return len(s.Shards) > 0 && !slices.ContainsFunc(groups(s), func(sh client.ShardStatus) bool { return sh.Leader == "" })
 }
+
+// groups returns the shards, retired ones included.
+func groups(s *client.Status) []client.ShardStatus { return slices.Concat(s.Shards, s.RetiredShards) }
 
 // Converged holds for a status in which every replica of every shard was reached, has applied the same index
 // and has the same contents.
@@ -189,7 +194,7 @@ func Converged(s *client.Status) bool {
 	if !Led(s) {
 		return false
 	}
-	for _, sh := range s.Shards {
+	for _, sh := range groups(s) {
 		for _, r := range sh.Replicas {
 			first := sh.Replicas[0]
 			if r.Role == "" || r.AppliedIndex != first.AppliedIndex || r.Checksum != first.Checksum || r.Keys != first.Keys {
@@ -207,11 +212,11 @@ func Healthy(s *client.Status) bool {
 		return false
 	}
 	for _, n := range s.Nodes {
-		if n.State != "up" || n.MetaReplica != "ok" {
+		if n.State != "up" || n.Leaving || n.MetaReplica != "ok" && n.MetaReplicaID != 0 {
 			return false
 		}
 	}
-	for _, sh := range s.Shards {
+	for _, sh := range groups(s) {
 		for _, r := range sh.Replicas {
 			if !r.Voter || r.State != "ok" || r.Role != "leader" && r.Role != "follower" {
 				return false
@@ -262,12 +267,15 @@ func describe(s *client.Status) string {
 	for _, n := range s.Nodes {
 		fmt.Fprintf(&b, "%s %s; ", n.ID, n.State)
 	}
-	for _, sh := range s.Shards {
+	for _, sh := range groups(s) {
 		fmt.Fprintf(&b, "shard %d led by %q:", sh.ID, sh.Leader)
 		for _, r := range sh.Replicas {
 			fmt.Fprintf(&b, " %s %s applied %d keys %d sum %x", r.Node, r.Role, r.AppliedIndex, r.Keys, r.Checksum)
 		}
 		b.WriteString("; ")
+	}
+	for _, job := range s.Jobs {
+		fmt.Fprintf(&b, "job %d (%s) is %s, waiting for %q; ", job.ID, job.Description, job.State, job.Waiting)
 	}
 	return b.String()
 }

@@ -20,7 +20,7 @@ type Process struct {
 	DataDir string
 	// LogPath is the file that the process's output is appended to.
 	LogPath string
-	// Binary, Address and HTTPAddress may be changed between a Kill and a Start; HTTPAddress may be empty.
+	// ID, Binary, Address and HTTPAddress may be changed between a Kill and a Start; HTTPAddress may be empty.
 	Binary      string
 	Address     string
 	HTTPAddress string
