@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/raftfsm/simnet"
 )
 
@@ -21,6 +22,8 @@ type fault struct {
 	// replaced: a machine loses data by it, so its replicas must be replaced. Until they are no other machine may lose any, but all else may
 	// happen.
 	replaced bool
+	// members: it changes which nodes are members, or how many replicas a shard has. Its round ends at rest.
+	members bool
 }
 
 // picks draws whom a fault strikes.
@@ -35,6 +38,7 @@ func some(n func(nodes int) int) picks {
 }
 
 var (
+	none     = some(func(int) int { return 0 })
 	one      = some(func(int) int { return 1 })
 	two      = some(func(int) int { return 2 })
 	majority = some(func(nodes int) int { return nodes/2 + 1 })
@@ -84,100 +88,13 @@ var faults = []fault{
 	{name: "disk-full", picks: one, strike: fillDisk},
 	{name: "disks-full", picks: all, strike: fillDisk},
 	{name: "clock-jumps", picks: one, strike: jump},
-}
-
-// script goes through rounds until the simulation's time is over: peace, one to three faults with pauses between them, healing.
-func (w *world) script(ctx context.Context) {
-	usable := faults
-	if len(w.opts.Only) > 0 {
-		usable = slices.Clone(faults)
-		usable = slices.DeleteFunc(usable, func(f fault) bool { return !slices.Contains(w.opts.Only, f.name) })
-	}
-	for len(usable) > 0 && time.Since(w.began) < w.opts.Length && ctx.Err() == nil {
-		w.pause(ctx, time.Second, 10*time.Second)
-		replaced := false
-		for more := true; more && ctx.Err() == nil; more = w.random.IntN(3) == 0 || replaced && w.random.IntN(2) == 0 {
-			f := usable[w.random.IntN(len(usable))]
-			if replaced && f.replaced {
-				continue
-			}
-			w.result.Faults++
-			hit := f.picks(w)
-			w.did("%s: %s", f.name, strings.TrimSpace(names(hit)+" "+f.strike(w, hit)))
-			w.pause(ctx, 100*time.Millisecond, 8*time.Second)
-			if replaced = replaced || f.replaced; f.replaced {
-				w.start(hit)
-				w.pause(ctx, 0, 5*time.Second)
-			}
-		}
-		w.heal(ctx, replaced)
-		w.rest(ctx)
-	}
-}
-
-func (w *world) start(down []*machine) {
-	for _, m := range down {
-		if err := m.start(); err != nil {
-			w.violation("%s does not start: %v", m.id, err)
-		}
-	}
-}
-
-// rest has the clients do nothing for hours, if the simulation has quiet times: what grows by itself grows. Now and then a machine is away meanwhile.
-func (w *world) rest(ctx context.Context) {
-	if w.opts.Quiet == 0 || ctx.Err() != nil {
-		return
-	}
-	var away []*machine
-	if w.random.IntN(4) == 0 {
-		away = one(w)
-		kill(w, away)
-	}
-	w.did("the clients rest, without %d nodes", len(away))
-	w.load.Rest(func() { w.pause(ctx, 0, 2*w.opts.Quiet) })
-	w.start(away)
-	w.did("they go on")
-}
-
-func (w *world) pause(ctx context.Context, from, to time.Duration) {
-	timer := time.NewTimer(from + time.Duration(w.random.Int64N(int64(to-from))))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
-// heal mends everything, starts what is down, and waits until every shard takes writes.
-func (w *world) heal(ctx context.Context, replaced bool) {
-	w.network.Heal()
-	w.healClocks()
-	for _, m := range w.machines {
-		if l := m.running(); l != nil {
-			l.drive.heal()
-		}
-	}
-	w.start(w.machines)
-	healed := time.Now()
-	w.did("healed")
-	for !w.load.Recovered(healed) && ctx.Err() == nil {
-		if time.Since(healed) > recoveryMax {
-			w.violation("a shard stands still %s after healing: %s", recoveryMax, w.load.Standing(healed))
-			return
-		}
-		time.Sleep(50 * time.Millisecond) // virtual
-	}
-	w.result.Slowest = max(w.result.Slowest, time.Since(healed))
-	if replaced && ctx.Err() == nil {
-		waiting, cancel := context.WithTimeout(ctx, replacedMax)
-		defer cancel()
-		if _, err := cluster.AwaitStatus(waiting, w.admin, cluster.Healthy); err != nil && ctx.Err() == nil {
-			w.violation("replicas are not replaced within %s: %v", replacedMax, err)
-		}
-	}
-	if w.random.IntN(3) == 0 && ctx.Err() == nil { // else faults would never strike a cluster that has not got over the last ones
-		w.load.Rest(func() { w.check(ctx, false) })
-	}
+	{name: "add-node", picks: none, strike: addNode, members: true},
+	{name: "remove-node", picks: oneMember, strike: removeNode, members: true},
+	{name: "remove-forced", picks: oneMember, strike: removeByForce, members: true, replaced: true},
+	{name: "set-replicas", picks: none, strike: setReplicas, members: true, replaced: true},
+	{name: "reshard", picks: none, strike: reshard},
+	{name: "move", picks: none, strike: move},
+	{name: "cancel", picks: none, strike: cancelJobs},
 }
 
 func names(hit []*machine) string {
@@ -227,7 +144,10 @@ func wipe(w *world, hit []*machine) string {
 func replace(w *world, hit []*machine) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	if _, err := w.admin.Replace(ctx, hit[0].id); err != nil {
+	if err := w.operator.WithAdmin(func(admin *client.Admin) error {
+		_, err := admin.Replace(ctx, hit[0].id)
+		return err
+	}); err != nil {
 		return "refused: " + err.Error()
 	}
 	return ""
@@ -253,7 +173,7 @@ func cutFromNodes(w *world, hit []*machine) string {
 	for _, m := range hit {
 		for _, other := range w.machines {
 			if other != m {
-				w.network.ChangeBoth(m.id, other.id, silence)
+				w.network.ChangeBoth(m.host, other.host, silence)
 			}
 		}
 	}
@@ -265,7 +185,7 @@ func refuse(w *world, hit []*machine) string {
 	for _, m := range hit {
 		for _, other := range w.machines {
 			if other != m {
-				w.network.ChangeBoth(m.id, other.id, func(l *simnet.Link) { l.Down = true })
+				w.network.ChangeBoth(m.host, other.host, func(l *simnet.Link) { l.Down = true })
 			}
 		}
 	}
@@ -279,7 +199,7 @@ func isolate(w *world, hit []*machine) string {
 
 func cutClients(w *world, hit []*machine) string {
 	for _, m := range hit {
-		w.network.ChangeBoth(m.id, clientsHost, silence)
+		w.network.ChangeBoth(m.host, clientsHost, silence)
 	}
 	return ""
 }
@@ -289,7 +209,7 @@ func halve(w *world, hit []*machine) string {
 	for _, m := range w.machines {
 		for _, other := range hit {
 			if !slices.Contains(hit, m) {
-				w.network.ChangeBoth(m.id, other.id, silence)
+				w.network.ChangeBoth(m.host, other.host, silence)
 			}
 		}
 	}
@@ -300,7 +220,7 @@ func cutToRing(w *world, hit []*machine) string {
 	for i, m := range hit {
 		for j, other := range hit {
 			if !cluster.OnRing(i, j, len(hit)) {
-				w.network.Change(m.id, other.id, silence)
+				w.network.Change(m.host, other.host, silence)
 			}
 		}
 	}
@@ -308,12 +228,12 @@ func cutToRing(w *world, hit []*machine) string {
 }
 
 func cutPair(w *world, hit []*machine) string {
-	w.network.ChangeBoth(hit[0].id, hit[1].id, silence)
+	w.network.ChangeBoth(hit[0].host, hit[1].host, silence)
 	return ""
 }
 
 func cutOneWay(w *world, hit []*machine) string {
-	w.network.Change(hit[0].id, hit[1].id, silence)
+	w.network.Change(hit[0].host, hit[1].host, silence)
 	return ""
 }
 
@@ -321,7 +241,7 @@ func cutOneWay(w *world, hit []*machine) string {
 func deafen(w *world, hit []*machine) string {
 	for _, m := range w.machines {
 		if m != hit[0] {
-			w.network.Change(m.id, hit[0].id, silence)
+			w.network.Change(m.host, hit[0].host, silence)
 		}
 	}
 	return ""
@@ -331,7 +251,7 @@ func deafen(w *world, hit []*machine) string {
 func mute(w *world, hit []*machine) string {
 	for _, m := range w.machines {
 		if m != hit[0] {
-			w.network.Change(hit[0].id, m.id, silence)
+			w.network.Change(hit[0].host, m.host, silence)
 		}
 	}
 	return ""
@@ -342,11 +262,11 @@ func mute(w *world, hit []*machine) string {
 func outdate(w *world, hit []*machine) string {
 	for _, m := range w.machines {
 		if m != hit[0] {
-			w.network.Change(m.id, hit[0].id, func(l *simnet.Link) { l.Delay = 650 * time.Millisecond })
+			w.network.Change(m.host, hit[0].host, func(l *simnet.Link) { l.Delay = 650 * time.Millisecond })
 		}
 	}
 	time.Sleep(3 * time.Second) // virtual
-	w.network.ChangeBoth(hit[0].id, clientsHost, func(l *simnet.Link) { l.Down = true })
+	w.network.ChangeBoth(hit[0].host, clientsHost, func(l *simnet.Link) { l.Down = true })
 	return mute(w, hit)
 }
 
@@ -365,10 +285,10 @@ func slow(w *world, hit []*machine) string {
 // aroundEach changes the links between some nodes and everybody.
 func (w *world) aroundEach(hit []*machine, change func(*simnet.Link)) {
 	for _, m := range hit {
-		w.network.ChangeBoth(m.id, clientsHost, change)
+		w.network.ChangeBoth(m.host, clientsHost, change)
 		for _, other := range w.machines {
 			if other != m {
-				w.network.ChangeBoth(m.id, other.id, change)
+				w.network.ChangeBoth(m.host, other.host, change)
 			}
 		}
 	}
@@ -406,8 +326,8 @@ func fillDisk(_ *world, hit []*machine) string {
 // jump sets a wall clock up to an hour ahead or behind, until the end of the round. Never more than one is wrong at a
 // time: TTLs follow the time that a majority of a shard's voters has reached.
 func jump(w *world, hit []*machine) string {
-	if slices.ContainsFunc(w.machines, func(m *machine) bool { return m.wall.Load() != 0 }) {
-		return "skipped: a clock is wrong already"
+	if w.clockIsWrong() || w.fewReplicas {
+		return "skipped: the right clocks would be no majority"
 	}
 	offset := time.Duration(w.random.Int64N(2*int64(time.Hour))) - time.Hour
 	if offset < 0 {
@@ -415,6 +335,10 @@ func jump(w *world, hit []*machine) string {
 	}
 	hit[0].wall.Store(offset.Milliseconds())
 	return offset.Round(time.Second).String()
+}
+
+func (w *world) clockIsWrong() bool {
+	return slices.ContainsFunc(w.machines, func(m *machine) bool { return m.wall.Load() != 0 })
 }
 
 func (w *world) healClocks() {

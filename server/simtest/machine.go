@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,10 +20,10 @@ import (
 
 // machine is where a node runs, one life after the other. What is on its disk outlives them.
 type machine struct {
-	w           *world
-	id, address string
-	random      *rand.Rand
-	inFlight    int // of raftfsm.ProposerConfig
+	w *world
+	// id is the node's, and host the machine's name in the network. A node that is added may get a removed one's host.
+	id, host, address string
+	random            *rand.Rand
 	// wall is by how much the machine's wall clock is wrong.
 	wall atomic.Int64
 
@@ -31,6 +32,21 @@ type machine struct {
 	memory *storage.Memory
 	life   *life // nil: it is down
 }
+
+// addMachine starts a blank node with a new ID, on the first host that is free.
+func (w *world) addMachine() (*machine, error) {
+	w.nodesMade++
+	m := &machine{w: w, id: fmt.Sprint("n", w.nodesMade), random: rand.New(rand.NewPCG(w.random.Uint64(), 0)),
+		files: disk.NewMem(), memory: storage.NewMemory()}
+	for i := 0; m.host == "" || slices.ContainsFunc(w.machines, func(o *machine) bool { return o.host == m.host }); i++ {
+		m.host, m.address = hostName(i), hostAddress(i)
+	}
+	w.machines = append(w.machines, m)
+	return m, m.start()
+}
+
+func hostName(i int) string    { return fmt.Sprint("h", i+1) }
+func hostAddress(i int) string { return hostName(i) + ":7400" }
 
 // life is a node from its start to its end. One that was killed runs on for a while like a ghost: it speaks to nobody, and what it
 // writes is on no disk.
@@ -59,11 +75,11 @@ func (m *machine) start() error {
 	if m.life != nil {
 		return nil
 	}
-	l := &life{host: m.w.network.Host(m.id), over: make(chan struct{})}
+	l := &life{host: m.w.network.Host(m.host), over: make(chan struct{})}
 	l.drive = newDrive(m.files, func(err error) { m.died(l, err) }, rand.New(rand.NewPCG(m.random.Uint64(), 0)))
 	cfg := server.Config{ID: m.id, DataDir: "/data", Listen: m.address, DrainTimeout: 5 * time.Second, Logger: m.w.logger,
 		WatchHistoryBytes: 1 << 20, Timing: m.w.timing,
-		Proposer:  raftfsm.ProposerConfig{InFlightMax: m.inFlight},
+		Proposer:  raftfsm.ProposerConfig{InFlightMax: m.w.inFlight},
 		Snapshots: raftfsm.SnapshotConfig{LogEntries: 500},
 		Verify:    raftfsm.VerifyConfig{PassEvery: time.Minute},
 		Fatal:     func(err error) { m.died(l, err) },
@@ -154,8 +170,8 @@ func (m *machine) leads() (shards int) {
 	if l == nil || l.node.Host() == nil {
 		return 0
 	}
-	for _, s := range l.node.Map().Shards() {
-		if g, ok := l.node.Host().Group(s.ID); ok && g.IsLeader() {
+	for _, g := range l.node.Host().Groups() {
+		if g.IsLeader() {
 			shards++
 		}
 	}

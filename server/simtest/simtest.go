@@ -17,9 +17,7 @@ import (
 	"github.com/ostraka-db/ostraka/bench/workload"
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/raftfsm"
-	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/simnet"
-	"github.com/ostraka-db/ostraka/raftfsm/storage"
 )
 
 // Options describe a simulation.
@@ -32,6 +30,9 @@ type Options struct {
 	Quiet time.Duration
 	// Only names the faults to inject; empty: all.
 	Only []string
+	// Moving keeps moves of slots running all the time, with MovePause between two of them.
+	Moving    bool
+	MovePause time.Duration
 	// Artefacts is the directory for pictures of bad histories; empty: there are none.
 	Artefacts string
 }
@@ -42,6 +43,8 @@ type Result struct {
 	Virtual, Real                         time.Duration
 	Operations, Unknown, Refused, Checked int64
 	Faults                                int
+	// Moves counts the moves and reshards that Options.Moving has completed, and Scans the scans that were checked.
+	Moves, Scans int64
 	// Slowest is the longest that a shard took to take writes again once all was healed.
 	Slowest time.Duration
 	// Violations are the promises that were broken.
@@ -52,8 +55,8 @@ type Result struct {
 
 // String is a line.
 func (r *Result) String() string {
-	return fmt.Sprintf("%d nodes %d shards  %5.1f virtual min in %5.1fs  %6d operations (%d unknown, %d refused)  %3d faults  back after %4.1fs at most",
-		r.Nodes, r.Shards, r.Virtual.Minutes(), r.Real.Seconds(), r.Operations, r.Unknown, r.Refused, r.Faults, r.Slowest.Seconds())
+	return fmt.Sprintf("%d nodes %d shards  %5.1f virtual min in %5.1fs  %6d operations (%d unknown, %d refused)  %3d faults  %3d moves  back after %4.1fs at most",
+		r.Nodes, r.Shards, r.Virtual.Minutes(), r.Real.Seconds(), r.Operations, r.Unknown, r.Refused, r.Faults, r.Moves, r.Slowest.Seconds())
 }
 
 const (
@@ -78,14 +81,19 @@ type world struct {
 	random   *rand.Rand // the script's
 	network  *simnet.Network
 	machines []*machine
-	admin    *client.Admin
-	load     *workload.Load
-	logger   *slog.Logger
-	result   *Result
+	// nodesMade counts the nodes that there ever were.
+	nodesMade int
+	operator  *workload.Operator
+	load      *workload.Load
+	logger    *slog.Logger
+	result    *Result
 	// endClockBehind is set while a wall clock is behind.
 	endClockBehind func()
-	// timing is the nodes'.
-	timing raftfsm.Timing
+	// fewReplicas is set in a round that may leave shards with fewer than three replicas.
+	fewReplicas bool
+	// timing and inFlight (of raftfsm.ProposerConfig) are the nodes'.
+	timing   raftfsm.Timing
+	inFlight int
 	// lives are the nodes' goroutines, ghosts too.
 	lives sync.WaitGroup
 
@@ -129,14 +137,18 @@ func (w *world) live() {
 		w.violation("the cluster does not start: %v", err)
 		return
 	}
-	defer w.admin.Close()
+	defer w.operator.Close()
 	defer w.load.Close()
 	w.load.Begin()
+	if w.opts.Moving {
+		w.operator.KeepMoving(w.opts.Seed, w.opts.MovePause)
+	}
 	w.script(ctx)
 	w.load.End()
 	w.result.Operations, w.result.Unknown, w.result.Refused = w.load.Counts()
+	w.result.Moves, w.result.Scans = w.operator.Moves(), w.load.Scans()
 	if ctx.Err() == nil {
-		w.check(context.Background(), true)
+		w.atRest(context.Background(), func() { w.check(context.Background(), true) })
 	}
 }
 
@@ -148,43 +160,55 @@ func (w *world) open(ctx context.Context) error {
 	if w.random.IntN(4) == 0 {
 		w.result.Nodes = 5
 	}
-	w.network = simnet.New(w.random.Uint64(), simnet.Link{Delay: 200 * time.Microsecond, Jitter: 300 * time.Microsecond})
-	inFlight := 1 + w.random.IntN(2) // few entries under way hold more operations each
+	w.inFlight = 1 + w.random.IntN(2) // few entries under way hold more operations each
 	clientsMax := 0
 	if w.opts.Quiet > 0 { // what happens at rest is heartbeats, of nodes and of clients
 		clientsMax, w.timing = 3, raftfsm.Timing{Election: 2 * time.Second, Commit: 4 * time.Second}
 	}
-	spec := client.BootstrapSpec{Shards: w.result.Shards}
-	var endpoints []string
-	for i := range w.result.Nodes {
-		m := &machine{w: w, inFlight: inFlight, id: fmt.Sprintf("n%d", i+1), random: rand.New(rand.NewPCG(w.random.Uint64(), 0)),
-			files: disk.NewMem(), memory: storage.NewMemory()}
-		m.address = m.id + ":7400"
-		w.machines = append(w.machines, m)
-		endpoints = append(endpoints, m.address)
-		spec.Nodes = append(spec.Nodes, client.NodeSpec{ID: m.id, Address: m.address})
-		if err := m.start(); err != nil {
-			return err
-		}
-	}
-	synctest.Wait() // they listen
-	var err error
-	if w.admin, err = client.NewAdmin(endpoints, client.WithDialer(w.network.Host(operatorHost).Dial)); err != nil {
+	if err := w.bootstrap(ctx, w.result.Nodes, w.result.Shards); err != nil {
 		return err
 	}
-	if _, err = w.admin.Bootstrap(ctx, spec); err == nil {
-		_, err = cluster.AwaitStatus(ctx, w.admin, cluster.Healthy)
+	var hosts []string
+	for i := range machinesMax {
+		hosts = append(hosts, hostAddress(i))
 	}
-	if err == nil {
-		w.load, err = workload.New(ctx, workload.Config{Endpoints: endpoints, Seed: w.opts.Seed, Dial: w.network.Host(clientsHost).Dial, DialPinned: w.network.Host(readersHost).Dial,
-			Crowd:      workload.Crowd{Registers: 8, Banks: 2, Counters: 1, Sets: 1, Lives: 1, Locks: 2, Probes: 6, Pinned: 1, Scans: 1},
-			ClientsMax: clientsMax,
-			Beat:       200 * time.Millisecond, ProbeEvery: time.Second, Report: w.violation, Artefacts: w.opts.Artefacts, ChecksLate: true})
-	}
+	var err error
+	w.load, err = workload.New(ctx, workload.Config{Endpoints: hosts[:w.result.Nodes], Spares: hosts[w.result.Nodes:],
+		Seed: w.opts.Seed, Dial: w.network.Host(clientsHost).Dial, DialPinned: w.network.Host(readersHost).Dial,
+		Crowd: workload.Crowd{Registers: 8, Banks: 2, Counters: 1, Sets: 1, Lives: 1, Locks: 2, Scans: 1, Probes: 6,
+			Pinned: 1},
+		ClientsMax: clientsMax, Beat: 200 * time.Millisecond, ProbeEvery: time.Second,
+		Report: w.violation, Artefacts: w.opts.Artefacts, ChecksLate: true})
 	if err != nil {
-		return errors.Join(err, w.admin.Close())
+		return errors.Join(err, w.operator.Close())
 	}
 	return nil
+}
+
+// bootstrap makes a network, a healthy cluster in it, and its operator.
+func (w *world) bootstrap(ctx context.Context, nodes, shards int) error {
+	w.network = simnet.New(w.random.Uint64(), simnet.Link{Delay: 200 * time.Microsecond, Jitter: 300 * time.Microsecond})
+	spec := client.BootstrapSpec{Shards: shards}
+	var endpoints []string
+	for range nodes {
+		m, err := w.addMachine()
+		if err != nil {
+			return err
+		}
+		endpoints = append(endpoints, m.address)
+		spec.Nodes = append(spec.Nodes, client.NodeSpec{ID: m.id, Address: m.address})
+	}
+	synctest.Wait() // they listen
+	dialer := client.WithDialer(w.network.Host(operatorHost).Dial)
+	admin, err := client.NewAdmin(endpoints, dialer)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	if _, err = admin.Bootstrap(ctx, spec); err == nil {
+		w.operator, err = workload.NewOperator(ctx, endpoints, w.violation, dialer)
+	}
+	return err
 }
 
 // check holds the quiet cluster against what the clients saw: all of it, or what is new since the last time.
@@ -193,7 +217,7 @@ func (w *world) check(ctx context.Context, all bool) {
 	defer cancel()
 	converging, stop := context.WithTimeout(ctx, time.Minute)
 	defer stop()
-	status, err := cluster.AwaitStatus(converging, w.admin, cluster.Converged)
+	status, err := w.operator.AwaitStatus(converging, cluster.Converged)
 	if err != nil {
 		w.violation("replicas do not become equal: %v", err)
 		return

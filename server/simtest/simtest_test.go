@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -24,6 +26,8 @@ var (
 	length    = flag.Duration("length", 10*time.Minute, "virtual time of each")
 	quiet     = flag.Duration("quiet", 0, "virtual time for which clients rest after a round, on average")
 	only      = flag.String("only", "", "faults to inject, separated by commas; empty: all")
+	moving    = flag.Bool("moving", false, "keep moves of slots running all the time")
+	movePause = flag.Duration("move-pause", time.Second, "virtual time between two of those moves")
 	artefacts = flag.String("artefacts", "", "directory for pictures of bad histories")
 	atOnce    = flag.Int("at-once", runtime.NumCPU(), "simulations at a time, each in a process of its own")
 	child     = flag.Bool("child", false, "carry out the one simulation of this seed, and print its result as JSON")
@@ -85,14 +89,16 @@ func TestSimulations(t *testing.T) {
 }
 
 func simulate(t *testing.T, seed uint64) *Result {
-	return Run(t, Options{Seed: seed, Length: *length, Quiet: *quiet, Only: split(*only), Artefacts: *artefacts})
+	return Run(t, Options{Seed: seed, Length: *length, Quiet: *quiet, Only: split(*only),
+		Moving: *moving, MovePause: *movePause, Artefacts: *artefacts})
 }
 
 // simulateAside has another process carry out a simulation. One hardly keeps a second processor busy, for most of what happens in it follows on
 // something else; and bubbles can't run side by side in one process, since packages share pools.
 func simulateAside(ctx context.Context, seed uint64) (*Result, error) {
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSimulations$", "-test.timeout=0", "-child", fmt.Sprintf("-seed=%d", seed),
-		"-length="+length.String(), "-quiet="+quiet.String(), "-only="+*only, "-artefacts="+*artefacts)
+		"-length="+length.String(), "-quiet="+quiet.String(), "-only="+*only, "-artefacts="+*artefacts,
+		fmt.Sprint("-moving=", *moving), "-move-pause="+movePause.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said
@@ -121,16 +127,48 @@ func TestSmoke(t *testing.T) {
 	if raceDetector {
 		t.Skip("the race detector can crash on clusters in virtual time: see race-raftfsm in the Makefile")
 	}
-	for n := range uint64(2) {
-		r := Run(t, Options{Seed: n + 1, Length: time.Minute})
+	for n, moving := range []bool{false, true} {
+		n := uint64(n)
+		r := Run(t, Options{Seed: n + 1, Length: time.Minute, Moving: moving, MovePause: time.Second})
 		t.Logf("seed %d: %s", n+1, r)
 		if len(r.Violations) > 0 {
 			tell(t, n+1, r)
 		}
-		if r.Faults == 0 || r.Checked == 0 {
+		if r.Faults == 0 || r.Checked == 0 || r.Scans == 0 || moving && r.Moves == 0 {
 			t.Errorf("seed %d: it did nothing: %s", n+1, r)
 		}
 	}
+}
+
+// inBubble runs a test with its own script in virtual time. It gets a world without machines.
+func inBubble(t *testing.T, test func(ctx context.Context, t *testing.T, w *world, must func(error))) {
+	if raceDetector {
+		t.Skip("the race detector can crash on clusters in virtual time: see race-raftfsm in the Makefile")
+	}
+	runtime.GC() // twice, as in Run
+	runtime.GC()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		w := &world{random: rand.New(rand.NewPCG(1, 0)), result: new(Result), began: time.Now(), bad: cancel}
+		w.logger = slog.New(slog.NewTextHandler(lineWriter{w}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
+		defer func() {
+			w.endAll()
+			w.lives.Wait()
+			if len(w.result.Violations) > 0 {
+				t.Error(strings.Join(w.result.Violations, "\n"))
+			}
+			if t.Failed() {
+				t.Log(strings.Join(w.lines[max(0, len(w.lines)-linesMax):], "\n"))
+			}
+		}()
+		test(ctx, t, w, func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		})
+	})
 }
 
 func split(names string) []string {
@@ -140,5 +178,5 @@ func split(names string) []string {
 func tell(t *testing.T, seed uint64, r *Result) {
 	t.Helper()
 	fmt.Fprintf(os.Stderr, "The script so far:\n%s\n\nWhat happened last:\n%s\n", strings.Join(r.Script, "\n"), strings.Join(r.Lines, "\n"))
-	t.Errorf("seed %d: %s\nmake sim SEED=%d MINUTES=0 repeats the script", seed, strings.Join(r.Violations, "\n"), seed)
+	t.Errorf("seed %d: %s\nmake sim SEED=%d MINUTES=0, with the same SIM, repeats the script", seed, strings.Join(r.Violations, "\n"), seed)
 }

@@ -2,12 +2,8 @@ package simtest
 
 import (
 	"context"
-	"log/slog"
-	"math/rand/v2"
-	"runtime"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
@@ -16,25 +12,11 @@ import (
 
 // A leader is cut off from the other nodes, but not from a client that only watches, and so has no other calls to learn of the next leader by.
 func TestWatchLeavesALeaderThatIsCutOff(t *testing.T) {
-	if raceDetector {
-		t.Skip("the race detector can crash on clusters in virtual time: see race-raftfsm in the Makefile")
-	}
-	runtime.GC() // twice, as in Run
-	runtime.GC()
-	synctest.Test(t, func(t *testing.T) {
-		must := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	inBubble(t, func(ctx context.Context, t *testing.T, w *world, must func(error)) {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		w := &world{random: rand.New(rand.NewPCG(1, 0)), result: new(Result), logger: slog.New(slog.DiscardHandler), bad: cancel}
-		defer w.lives.Wait()
-		defer w.endAll()
 		must(w.open(ctx))
-		defer w.admin.Close()
+		defer w.operator.Close()
 		defer w.load.Close()
 		// The leader is the preferred replica, with which a client begins that knows of no leader.
 		key, routes := []byte("watched"), w.machines[0].running().node.Map()
