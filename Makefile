@@ -144,8 +144,16 @@ TORTURE ?=
 torture: build ## inject faults into a real cluster: MINUTES (5), SEED, TORTURE='-only isolate'
 	go run ./bench/torture -binary $(CURDIR)/ostraka -dir $(CURDIR)/data/torture -minutes $(MINUTES) -seed $(SEED) -ledger docs/torture-ledger.md $(TORTURE)
 
+RUNS ?= 3
+torture-moving: build ## torture RUNS (3) clusters side by side, with moves running all the time: MINUTES (5)
+	go build -o $(BIN)/torture ./bench/torture
+	mkdir -p data
+	seq $(RUNS) | xargs -P $(RUNS) -I {} sh -c '$(BIN)/torture -binary ostraka -dir data/torture-{} -moving -rate 300 \
+		-minutes $(MINUTES) -ledger docs/torture-ledger.md $(TORTURE) > data/torture-{}.log 2>&1; \
+		status=$$?; tail -n 4 data/torture-{}.log; exit $$status'
+
 torture-smoke: build ## run one minute of torture with a fixed seed
-	go run ./bench/torture -binary $(CURDIR)/ostraka -dir $(CURDIR)/data/torture -minutes 1 -seed 1
+	go run ./bench/torture -binary $(CURDIR)/ostraka -dir $(CURDIR)/data/torture -minutes 1 -seed 1 -moving
 
 torture-selftest: ## check that torture catches builds with known bugs: MINUTES (5) each
 	go build -tags knownbad -o $(BIN)/ostraka-knownbad ./cmd/ostraka
@@ -158,6 +166,9 @@ sim: ## simulate faults in virtual time: MINUTES (5; 0 for one run), SEED, SIM='
 
 sim-long: ## simulate clusters that run for 12 virtual hours each
 	@$(MAKE) --no-print-directory sim SIM='-length 12h -quiet 2h $(SIM)'
+
+sim-balance: ## check in simulation that a cluster grown to 50 nodes and 256 shards reaches balance
+	GOGC=200 go test ./server/simtest -run '^TestGrowthReachesBalance$$' -count 1 -v -timeout 0 -args -nodes 50 -shards 256
 
 sim-selftest: ## check that simulation catches builds with known bugs
 	go test ./server/simtest -run '^TestKnownBadBuilds$$' -count 1 -v -timeout 0 -args -selftest all

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/client"
 )
 
 const (
@@ -25,24 +29,32 @@ const (
 	clientGoroutines = 500
 	memoryMoreBytes  = 160 << 20
 	keysFactor       = 2
+	// goroutinesEach is what a node may have for each replica and each peer that it did not have before the load.
+	goroutinesEach = 20
 )
 
 // checkMeanwhile pauses the load, and compares the cluster with what the clients saw since the last check, and its
 // nodes' goroutines and memory with their baseline.
-func (t *torture) checkMeanwhile(ctx context.Context, before map[string]usage) (err error) {
-	asked := time.Now()
-	t.load.Rest(func() {
-		rested := time.Now()
-		if err = t.checkContents(ctx, false); err == nil {
-			err = t.checkUsage(ctx, before, goroutinesMore+clientGoroutines)
-		}
-		t.say("checks took %.1fs, after %.1fs to pause the load", time.Since(rested).Seconds(), rested.Sub(asked).Seconds())
+func (t *torture) checkMeanwhile(ctx context.Context, before map[string]usage) error {
+	return t.atRest(ctx, func() (err error) {
+		asked := time.Now()
+		t.load.Rest(func() {
+			rested := time.Now()
+			if err = t.checkContents(ctx, false); err == nil {
+				err = t.checkUsage(ctx, before, goroutinesMore+clientGoroutines)
+			}
+			t.say("checks took %.1fs, after %.1fs to pause the load", time.Since(rested).Seconds(), rested.Sub(asked).Seconds())
+		})
+		return err
 	})
-	return err
 }
 
 // checkAtEnd does the same for the whole run, once the clients have gone.
 func (t *torture) checkAtEnd(before map[string]usage) error {
+	return t.atRest(context.Background(), func() error { return t.checkAll(before) })
+}
+
+func (t *torture) checkAll(before map[string]usage) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*convergeMax)
 	defer cancel()
 	if err := t.checkContents(ctx, true); err != nil {
@@ -62,7 +74,7 @@ func (t *torture) checkAtEnd(before map[string]usage) error {
 func (t *torture) checkContents(ctx context.Context, all bool) error {
 	converging, stop := context.WithTimeout(ctx, convergeMax)
 	defer stop()
-	if _, err := t.cluster.AwaitStatus(converging, cluster.Converged); err != nil && ctx.Err() == nil {
+	if _, err := t.operator.AwaitStatus(converging, cluster.Converged); err != nil && ctx.Err() == nil {
 		t.violation("replicas did not converge within %s: %v", convergeMax, err)
 	}
 	read, err := t.load.CheckContents(ctx, all)
@@ -77,16 +89,29 @@ func (t *torture) checkContents(ctx context.Context, all bool) error {
 type usage struct {
 	goroutines int
 	bytes      int64 // resident
+	// keyBytes, replicas and peers are what it takes them for.
+	keyBytes        int64
+	replicas, peers int
 }
 
 func (t *torture) usage(ctx context.Context) (map[string]usage, error) {
 	all := make(map[string]usage)
-	for _, p := range t.cluster.Nodes() {
-		u, err := usageOf(ctx, p)
+	status, err := t.operator.AwaitStatus(ctx, cluster.Led)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range status.Nodes {
+		u, err := usageOf(ctx, t.nodes[machineOf(n.ID)].process)
 		if err != nil {
 			return nil, err
 		}
-		all[p.ID] = u
+		u.keyBytes, u.peers = int64(n.MemoryBytes), len(status.Nodes)-1
+		for _, s := range slices.Concat(status.Shards, status.RetiredShards) {
+			if slices.ContainsFunc(s.Replicas, func(r client.ReplicaStatus) bool { return r.Node == n.ID }) {
+				u.replicas++
+			}
+		}
+		all[n.ID] = u
 	}
 	return all, nil
 }
@@ -122,17 +147,14 @@ func (t *torture) checkUsage(ctx context.Context, before map[string]usage, gorou
 		if err != nil {
 			return err
 		}
-		status, err := t.cluster.AwaitStatus(ctx, cluster.Led)
-		if err != nil {
-			return err
-		}
 		var all, over []string
-		for _, n := range status.Nodes {
-			u, b := now[n.ID], before[n.ID]
-			text := fmt.Sprintf("%s has %d goroutines and %d MiB with %d MiB of keys, at the start %d and %d", n.ID, u.goroutines, u.bytes>>20,
-				n.MemoryBytes>>20, b.goroutines, b.bytes>>20)
+		for _, id := range slices.Sorted(maps.Keys(now)) {
+			u, b := now[id], cmp.Or(before[id], before[t.names[0]]) // a node that was added has no baseline of its own
+			grown := goroutinesEach * (max(0, u.replicas-b.replicas) + max(0, u.peers-b.peers))
+			text := fmt.Sprintf("%s has %d goroutines and %d MiB with %d MiB of keys, at the start %d and %d", id, u.goroutines, u.bytes>>20,
+				u.keyBytes>>20, b.goroutines, b.bytes>>20)
 			all = append(all, text)
-			if u.goroutines > b.goroutines+goroutines || u.bytes > b.bytes+memoryMoreBytes+keysFactor*int64(n.MemoryBytes) {
+			if u.goroutines > b.goroutines+goroutines+grown || u.bytes > b.bytes+memoryMoreBytes+keysFactor*u.keyBytes {
 				over = append(over, text)
 			}
 		}

@@ -48,7 +48,7 @@ func restorePowerAndElect(ctx context.Context, t *torture, a action) error {
 	if err == nil {
 		waiting, cancel := context.WithTimeout(ctx, recoveryMax)
 		defer cancel()
-		if _, err := t.cluster.AwaitStatus(waiting, cluster.Led); err != nil && ctx.Err() == nil && t.oneFault {
+		if _, err := t.operator.AwaitStatus(waiting, cluster.Led); err != nil && ctx.Err() == nil && t.oneFault {
 			t.violation("a majority has power again after %s, but no leaders within %s: %v", a, recoveryMax, err)
 		}
 	}
@@ -57,7 +57,7 @@ func restorePowerAndElect(ctx context.Context, t *torture, a action) error {
 
 // remaining is the node that a fault on all nodes but one leaves out.
 func (t *torture) remaining(a action) *node {
-	return t.nodes[t.names[slices.IndexFunc(t.names, func(name string) bool { return !slices.Contains(a.Nodes, name) })]]
+	return t.nodes[t.members[slices.IndexFunc(t.members, func(name string) bool { return !slices.Contains(a.Nodes, name) })]]
 }
 
 // diskFailureMax bounds how long a process may run after its disk has failed.
@@ -73,7 +73,7 @@ func failDisk(ctx context.Context, t *torture, a action) error {
 	for n.process.Running() && time.Now().Before(deadline) && ctx.Err() == nil {
 		pauseFor(ctx, pollInterval)
 	}
-	if n.process.Running() && ctx.Err() == nil {
+	if n.process.Running() && ctx.Err() == nil && t.takesWrites(ctx, a.Nodes[0]) {
 		t.violation("%s is still running %s after its disk failed", n.process.ID, diskFailureMax)
 	}
 	return nil

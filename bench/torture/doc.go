@@ -12,7 +12,8 @@
 //
 //	always             those of package workload; no node exits unless a fault explains it
 //	after each round   48 keys over all shards accept writes again within 10 s
-//	after every third  with the load paused: replicas are identical, acknowledged writes are present and were
+//	after every third  every job ends, and every slot has one owner; also after a change of members (changes.go).
+//	                   With the load paused: replicas are identical, acknowledged writes are present and were
 //	                   delivered to watches, goroutines and memory are back to their baseline (checks.go)
 //	at the end         the same for everything that was written
 //
@@ -24,5 +25,5 @@
 // keep -dir on a disk, because files in memory count toward the nodes' limit. Runs can share a machine if each has its
 // own -dir; -rate keeps them from competing for the CPU:
 //
-//	for n in 1 2 3; do go run ./bench/torture -dir data/torture-$n -rate 500 -minutes 60 & done; wait
+//	make torture-moving RUNS=3 MINUTES=40
 package main

@@ -25,6 +25,7 @@ const (
 	clocks
 	thirdClock  // clocks, and so many nodes that one wrong clock is a minority
 	slowLeaders // namespaces, clocks, and no reads by leases, which rely on clocks
+	spares      // machines for more nodes
 )
 
 // kind groups faults that exclude each other in one round.
@@ -38,6 +39,7 @@ const (
 	ofLoad
 	ofMembership
 	ofMemory
+	ofSlots
 )
 
 // fault is a row of the table below. Its steps run beside those of the round's other fault: see torture.inject.
@@ -47,6 +49,8 @@ type fault struct {
 	kind  kind
 	// losesData: a node has to get its data from the others. No two may at once.
 	losesData bool
+	// members: it changes which nodes are members, or how many replicas a shard has. Its round ends at rest.
+	members bool
 	// holdMax bounds how long it lasts; 0: as most do.
 	holdMax time.Duration
 	plan    func(random *rand.Rand, nodes []string) action
@@ -126,6 +130,11 @@ func amount(plan func(*rand.Rand, []string) action, from, to int) func(*rand.Ran
 	}
 }
 
+// seeded adds an amount that is the seed of the fault's details: see action.random.
+func seeded(plan func(*rand.Rand, []string) action) func(*rand.Rand, []string) action {
+	return amount(plan, 1, 9999)
+}
+
 // pauseMax is long enough for all that waits for a node to have given up.
 const pauseMax = 10 * time.Second
 
@@ -175,6 +184,13 @@ var faults = []*fault{
 	{name: "replace", kind: ofMembership, losesData: true, plan: one("replace"), begin: replace},
 	{name: "overload", kind: ofLoad, plan: none("overload"), begin: overload, end: endOverload},
 	{name: "memory-full", kind: ofMemory, plan: none("memory-full"), begin: fillMemory, end: freeMemory},
+	{name: "add-node", needs: spares, kind: ofMembership, members: true, plan: seeded(none("add-node")), begin: addNode},
+	{name: "remove-node", needs: spares, kind: ofMembership, members: true, plan: seeded(one("remove-node")), begin: removeNode},
+	{name: "remove-forced", needs: spares, kind: ofMembership, members: true, losesData: true, plan: seeded(one("remove-forced")), begin: removeByForce, end: start},
+	{name: "set-replicas", needs: spares, kind: ofMembership, members: true, losesData: true, plan: seeded(none("set-replicas")), begin: setReplicas},
+	{name: "reshard", needs: spares, kind: ofSlots, plan: seeded(none("reshard")), begin: reshard},
+	{name: "move", needs: spares, kind: ofSlots, plan: seeded(none("move")), begin: move},
+	{name: "cancel", needs: spares, kind: ofSlots, plan: seeded(none("cancel")), begin: cancelJobs},
 }
 
 func faultNamed(name string) *fault {
@@ -200,15 +216,7 @@ func wipe(ctx context.Context, t *torture, a action) error {
 	if err := kill(ctx, t, a); err != nil {
 		return err
 	}
-	return t.each(a.Nodes, func(n *node) error {
-		entries, err := os.ReadDir(n.process.DataDir)
-		for _, e := range entries {
-			if e.Name() != "lost+found" { // of the disk, not of the node
-				err = errors.Join(err, os.RemoveAll(filepath.Join(n.process.DataDir, e.Name())))
-			}
-		}
-		return err
-	})
+	return t.each(a.Nodes, (*node).deleteData)
 }
 
 // rotLog flips bits in the oldest file of a node's log, and rotSnapshots in all snapshots: the replicas that are struck
@@ -250,18 +258,14 @@ func flip(path string) error {
 // replace asks for fresh replicas of a node that has lost nothing, as `ostraka cluster replace` does. That is refused
 // while the node is required for quorum.
 func replace(ctx context.Context, t *torture, a action) error {
-	admin, err := client.NewAdmin(t.cluster.Endpoints())
-	if err != nil {
-		return err
-	}
-	defer admin.Close()
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	replaced, err := admin.Replace(ctx, a.Nodes[0])
-	if err != nil {
-		t.say("%s: stopped after %d replicas: %v", a, len(replaced), err)
-	}
-	return nil
+	return t.operator.WithAdmin(func(admin *client.Admin) error {
+		if replaced, err := admin.Replace(ctx, t.nodes[a.Nodes[0]].process.ID); err != nil {
+			t.say("%s: stopped after %d replicas: %v", a, len(replaced), err)
+		}
+		return nil
+	})
 }
 
 // terminate sends SIGTERM. The node must exit with status 0, unless another fault gets in its way.
@@ -389,11 +393,11 @@ func slow(_ context.Context, t *torture, a action) error {
 }
 
 func delay(_ context.Context, t *torture, a action) error {
-	return t.each(a.Nodes, func(n *node) error { return t.network.delay(n.process.ID, a.milliseconds(), 0) })
+	return t.each(a.Nodes, func(n *node) error { return t.network.delay(machineOf(n.process.ID), a.milliseconds(), 0) })
 }
 
 func reorder(_ context.Context, t *torture, a action) error {
-	return t.each(a.Nodes, func(n *node) error { return t.network.delay(n.process.ID, 0, a.milliseconds()) })
+	return t.each(a.Nodes, func(n *node) error { return t.network.delay(machineOf(n.process.ID), 0, a.milliseconds()) })
 }
 
 func healNetwork(_ context.Context, t *torture, _ action) error { return t.network.heal() }

@@ -43,6 +43,9 @@ func (r *result) print(out io.Writer) {
 	slices.Sort(kinds)
 	fmt.Fprintf(out, "seed %d: %.1f minutes, %d operations (%d in checked histories, %d of unknown outcome), %d faults (%s)\n",
 		r.seed, r.length.Minutes(), r.operations, r.checked, r.unknown, r.faults(), strings.Join(kinds, ", "))
+	if r.moving {
+		fmt.Fprintf(out, "%d moves and reshards were completed beside the faults\n", r.moves)
+	}
 	if len(r.gaps) > 0 {
 		gaps := stats.Summarize(stats.Column(r.gaps, time.Duration.Seconds))
 		fmt.Fprintf(out, "longest write stall per round: median %.2fs, max %.2fs\n", gaps.Median, gaps.Max)
@@ -52,19 +55,26 @@ func (r *result) print(out io.Writer) {
 	}
 }
 
-// emptyLedger is the form of a ledger: a row of totals, and a last section to which failed runs are appended. All other
-// text is left as it is.
+// emptyLedger is the form of a ledger: two rows of totals, and a last section to which failed runs are appended. All
+// other text is left as it is.
 const emptyLedger = `# Torture results
 
 | runs | passed | minutes | operations | checked | faults | last run |
 | --- | --- | --- | --- | --- | --- | --- |
 | 0 | 0 | 0.0 | 0 | 0 | 0 | none |
 
+| passed runs with moves all the time | minutes | faults | moves |
+| --- | --- | --- | --- |
+| 0 | 0.0 | 0 | 0 |
+
 ## Open
 
 `
 
-var totalsRow = regexp.MustCompile(`(?m)^\| \d+ \| \d+ \| [\d.]+ \| \d+ \| \d+ \| \d+ \|.*$`)
+var (
+	totalsRow = regexp.MustCompile(`(?m)^\| \d+ \| \d+ \| [\d.]+ \| \d+ \| \d+ \| \d+ \|.*$`)
+	movingRow = regexp.MustCompile(`(?m)^\| \d+ \| [\d.]+ \| \d+ \| \d+ \|$`)
+)
 
 // record adds a run to the ledger at path, which several runs may share.
 func (r *result) record(path, commit string, aborted error) error {
@@ -106,7 +116,22 @@ func (r *result) addTo(ledger, when, failure string) (string, error) {
 	}
 	totals := fmt.Sprintf("| %d | %d | %.1f | %d | %d | %d | %s |", runs+1, passed, minutes+r.length.Minutes(),
 		operations+r.operations, checked+r.checked, faults+int64(r.faults()), when)
-	return strings.Replace(ledger, row, totals, 1), nil
+	ledger = strings.Replace(ledger, row, totals, 1)
+	if r.moving && failure == "" {
+		return r.addMoving(ledger)
+	}
+	return ledger, nil
+}
+
+// addMoving counts a passed run in which moves ran all the time.
+func (r *result) addMoving(ledger string) (string, error) {
+	var runs, faults, moves int64
+	var minutes float64
+	if _, err := fmt.Sscanf(movingRow.FindString(ledger), "| %d | %f | %d | %d |", &runs, &minutes, &faults, &moves); err != nil {
+		return "", fmt.Errorf("reading the totals of runs with moves: %w", err)
+	}
+	return movingRow.ReplaceAllLiteralString(ledger, fmt.Sprintf("| %d | %.1f | %d | %d |", runs+1,
+		minutes+r.length.Minutes(), faults+int64(r.faults()), moves+r.moves)), nil
 }
 
 // commit names what is checked out, with a + where it was changed.

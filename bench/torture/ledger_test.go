@@ -12,7 +12,8 @@ import (
 
 func TestLedgerKeepsTotalsAndFailures(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ledger.md")
-	run := result{seed: 7, length: 90 * time.Second, operations: 1000, checked: 400, struck: map[string]int{"a": 2, "b": 1}}
+	run := result{seed: 7, length: 90 * time.Second, operations: 1000, checked: 400, struck: map[string]int{"a": 2, "b": 1},
+		moving: true, moves: 5}
 	var runs sync.WaitGroup
 	for range 8 { // runs that share a machine share the ledger
 		runs.Go(func() {
@@ -32,6 +33,9 @@ func TestLedgerKeepsTotalsAndFailures(t *testing.T) {
 	if !strings.Contains(totals, "| 10 | 8 | 15.0 | 10000 | 4000 | 30 | ") || !strings.Contains(totals, " at def |") {
 		t.Errorf("totals:\n%s", totals)
 	}
+	if !strings.Contains(totals, "| 8 | 12.0 | 24 | 40 |") {
+		t.Errorf("only the passed runs should count as runs with moves:\n%s", totals)
+	}
 	if strings.Count(open, "\n- Seed 7") != 2 || !strings.HasSuffix(open, "the first: a write is lost\n") {
 		t.Errorf("open:\n%s", open)
 	}
@@ -42,7 +46,7 @@ func TestProjectLedgerCanBeUpdated(t *testing.T) {
 	text, err := os.ReadFile("../../docs/torture-ledger.md")
 	must(t, err)
 	_, open, _ := strings.Cut(string(text), "\n## Open\n")
-	if !totalsRow.Match(text) || open == "" || strings.Contains(open, "\n#") {
-		t.Error("it needs a row of totals, and Open as its last section")
+	if !totalsRow.Match(text) || !movingRow.Match(text) || open == "" || strings.Contains(open, "\n#") {
+		t.Error("it needs both rows of totals, and Open as its last section")
 	}
 }

@@ -60,6 +60,8 @@ func parse() (opts options, bad string, err error) {
 	flag.StringVar(&opts.binary, "binary", "./ostraka", "the ostraka executable")
 	flag.StringVar(&opts.dir, "dir", "data/torture", "directory for data, logs and reports; it is emptied first")
 	flag.IntVar(&opts.nodes, "nodes", 3, "number of nodes")
+	flag.IntVar(&opts.spares, "spares", 2, "number of machines for added nodes; 0: no faults that change the cluster")
+	flag.BoolVar(&opts.moving, "moving", false, "keep moves of slots running all the time")
 	flag.IntVar(&opts.shards, "shards", 3, "number of shards; 0: the binary's default")
 	flag.Uint64Var(&opts.seed, "seed", 0, "seed of the script; 0: a new one, which is printed")
 	flag.Float64Var(&minutes, "minutes", 5, "length of the load")
@@ -97,13 +99,13 @@ func parse() (opts options, bad string, err error) {
 		if err != nil {
 			return opts, bad, err
 		}
-		opts.script, opts.seed, opts.nodes = s, s.Seed, s.Nodes
+		opts.script, opts.seed, opts.nodes, opts.spares, opts.moving = s, s.Seed, s.Nodes, s.Spares, s.Moving
 	}
 	if opts.seed == 0 {
 		opts.seed = uint64(time.Now().UnixNano())
 	}
-	if opts.nodes < 1 || opts.nodes > 9 {
-		return opts, bad, fmt.Errorf("-nodes %d: want 1 to 9", opts.nodes)
+	if opts.nodes < 1 || opts.nodes > 9 || opts.spares < 0 || opts.spares > 9 {
+		return opts, bad, fmt.Errorf("-nodes %d -spares %d: want 1 to 9, and 0 to 9", opts.nodes, opts.spares)
 	}
 	if !(minutes >= 0 && minutes <= minutesMax) || !(opts.rate >= 0) || opts.shards < 0 || opts.diskBytes < 1 {
 		return opts, bad, fmt.Errorf("want -minutes from 0 to %d, no negative -rate or -shards, and positive -disk-bytes",

@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +26,10 @@ type node struct {
 	holds, pauses int
 	// down: the process is not expected to run. It was stopped by a fault, or its exit has been judged.
 	down bool
+	// spare: the machine has no node, and is held down.
+	spare bool
+	// generation counts the nodes that were added on this machine, and the one that it began with.
+	generation int
 	// diskFailed: writes fail, after a power cut or an injected error.
 	diskFailed bool
 	// frozen: writes hang. lastStall is when that or a pause last ended.
@@ -133,6 +139,38 @@ func (n *node) terminate(ctx context.Context) (status int, err error) {
 		err = errors.Join(err, n.kill())
 	}
 	return status, err
+}
+
+// makeSpare kills the process, and holds it down until startBlank.
+func (n *node) makeSpare() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.holds++
+	n.spare = true
+	return n.killLocked()
+}
+
+// startBlank starts a node with a new ID and no data on the spare machine of that name.
+func (n *node) startBlank(name string) error {
+	n.mu.Lock()
+	n.spare = false
+	if n.generation++; n.generation > 1 {
+		n.process.ID = fmt.Sprint(name, "-", n.generation)
+	}
+	n.restartAt = time.Time{}
+	n.mu.Unlock()
+	return errors.Join(n.deleteData(), n.release())
+}
+
+// deleteData empties the data directory of a process that is held down.
+func (n *node) deleteData() error {
+	entries, err := os.ReadDir(n.process.DataDir)
+	for _, e := range entries {
+		if e.Name() != "lost+found" { // of the disk, not of the node
+			err = errors.Join(err, os.RemoveAll(filepath.Join(n.process.DataDir, e.Name())))
+		}
+	}
+	return err
 }
 
 func (n *node) pause() error {

@@ -23,7 +23,7 @@ const (
 // nodes used before the load.
 func (t *torture) rounds(ctx context.Context, usable []*fault, baseline map[string]usage) ([]time.Duration, error) {
 	var gaps []time.Duration
-	writer := newScriptWriter(t.opts.seed, usable, t.names)
+	writer := newScriptWriter(t.opts.seed, usable, t.members)
 	for i := 0; ctx.Err() == nil && !t.over(); i++ {
 		var r round
 		switch {
@@ -32,6 +32,7 @@ func (t *torture) rounds(ctx context.Context, usable []*fault, baseline map[stri
 		case t.opts.script != nil || time.Since(t.began) >= t.opts.length:
 			return gaps, nil
 		default:
+			writer.nodes = t.members
 			r = writer.next()
 		}
 		t.done.Rounds = append(t.done.Rounds, r)
@@ -62,10 +63,11 @@ func (t *torture) round(ctx context.Context, r round) (gap time.Duration, err er
 		return 0, err
 	}
 	t.checkKilled()
-	if err := t.each(t.names, func(n *node) error { return n.awaitListening(ctx) }); err != nil {
+	if err := t.each(t.staying(), func(n *node) error { return n.awaitListening(ctx) }); err != nil {
 		return 0, err
 	}
-	if slices.ContainsFunc(actions, func(a action) bool { return faultNamed(a.Fault).losesData }) {
+	members := slices.ContainsFunc(actions, func(a action) bool { return faultNamed(a.Fault).members })
+	if !members && slices.ContainsFunc(actions, func(a action) bool { return faultNamed(a.Fault).losesData }) {
 		if err := t.awaitReplaced(ctx, actions); err != nil {
 			return 0, err
 		}
@@ -78,6 +80,9 @@ func (t *torture) round(ctx context.Context, r round) (gap time.Duration, err er
 	operations, _, _ := t.load.Counts()
 	t.say("%-40s held %4.1fs  recovered in %4.1fs  longest stall %4.1fs  %d operations",
 		describe(actions), hold.Seconds(), recovered.Seconds(), gap.Seconds(), operations)
+	if members {
+		return gap, t.atRest(ctx, nil)
+	}
 	return gap, nil
 }
 
@@ -120,13 +125,13 @@ func (t *torture) resolveLeader(ctx context.Context, actions []action) ([]action
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, recoveryMax)
-		s, err := t.cluster.AwaitStatus(ctx, cluster.Led)
+		s, err := t.operator.AwaitStatus(ctx, cluster.Led)
 		cancel()
 		if err != nil {
 			return nil, err
 		}
 		id, _ := cluster.MostLeading(s)
-		resolved[i].Nodes = []string{id}
+		resolved[i].Nodes = []string{machineOf(id)}
 	}
 	return resolved, nil
 }
@@ -136,7 +141,7 @@ func (t *torture) awaitReplaced(ctx context.Context, actions []action) error {
 	began := time.Now()
 	waiting, cancel := context.WithTimeout(ctx, replacedMax)
 	defer cancel()
-	if _, err := t.cluster.AwaitStatus(waiting, cluster.Healthy); err != nil {
+	if _, err := t.operator.AwaitStatus(waiting, cluster.Healthy); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -15,6 +15,8 @@ import (
 type script struct {
 	Seed   uint64  `json:"seed"`
 	Nodes  int     `json:"nodes"`
+	Spares int     `json:"spares,omitempty"`
+	Moving bool    `json:"moving,omitempty"`
 	Rounds []round `json:"rounds"`
 }
 
@@ -55,7 +57,8 @@ const leader = "leader"
 type scriptWriter struct {
 	random *rand.Rand
 	faults []*fault
-	nodes  []string
+	// nodes are the machines that are members. They may change between rounds.
+	nodes []string
 }
 
 func newScriptWriter(seed uint64, faults []*fault, nodes []string) *scriptWriter {
@@ -71,16 +74,22 @@ func (w *scriptWriter) next() round {
 	first := w.faults[w.random.IntN(len(w.faults))]
 	r.HoldMS = w.hold(cmp.Or(first.holdMax, holdMax))
 	r.Actions = append(r.Actions, first.plan(w.random, w.nodes))
-	if w.random.IntN(5) == 0 || first.kind == ofMembership { // which goes wrong when something else does
+	if w.random.IntN(5) == 0 || first.kind == ofMembership || first.kind == ofSlots { // which go wrong when something else does
 		second := w.faults[w.random.IntN(len(w.faults))]
 		// Memory is filled while all else is well, or it would never be full.
-		if second.kind != first.kind && second.kind != ofMemory && !(second.losesData && first.losesData) {
+		if second.kind != first.kind && second.kind != ofMemory && !(second.losesData && first.losesData) &&
+			!outvotesClocks(first, second) && !outvotesClocks(second, first) {
 			if action := second.plan(w.random, w.nodes); !onDeadDisk(first, r.Actions[0], second, action) {
 				r.Actions = append(r.Actions, action)
 			}
 		}
 	}
 	return r
+}
+
+// outvotesClocks tells whether the one wrong clock of a fault could be a majority because of the other.
+func outvotesClocks(f, other *fault) bool {
+	return f.name == "clocks-jump" && other.name == "set-replicas"
 }
 
 // onDeadDisk tells whether one fault would change files on a disk that the other has taken away.

@@ -169,9 +169,11 @@ func TestRunKeepsItsBinary(t *testing.T) {
 	}
 }
 
-// Reports and the ledger name runs by their seeds, so a seed keeps its script.
+// Reports and the ledger name runs by their seeds, so a seed keeps its script: those from before the cluster could
+// change do with -spares 0.
 func TestSeedKeepsItsScript(t *testing.T) {
-	w := newScriptWriter(1798226718482017668, faults, []string{"n1", "n2", "n3"})
+	usable := slices.DeleteFunc(slices.Clone(faults), func(f *fault) bool { return f.needs == spares })
+	w := newScriptWriter(1798226718482017668, usable, []string{"n1", "n2", "n3"})
 	for range 25 {
 		w.next()
 	}

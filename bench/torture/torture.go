@@ -21,6 +21,8 @@ type options struct {
 	binary    string
 	dir       string // of data, logs and artefacts
 	nodes     int
+	spares    int  // machines for nodes that are added; 0: the cluster is not changed
+	moving    bool // moves of slots run all the time
 	shards    int
 	seed      uint64
 	length    time.Duration
@@ -40,16 +42,18 @@ type options struct {
 //	machine checked ─► disks, network, processes ─► load ─► rounds: peace, faults, hold, heal, recovered? ─► load ended
 //	─► replicas equal? all that was acknowledged there? histories linearizable? memory and goroutines back? ─► ledger
 type torture struct {
-	opts    options
-	names   []string         // of the nodes, in order
-	nodes   map[string]*node // by name
-	cluster *cluster.Cluster
-	network *network
-	disks   map[string]*cluster.Disk
-	groups  cluster.Groups // that bound memory; nil: the machine has none
-	killed  map[string]int // how often the kernel has ended a node for that
-	load    *workload.Load
-	began   time.Time
+	opts     options
+	names    []string         // of the machines, in order
+	members  []string         // those whose nodes were members at the last rest
+	nodes    map[string]*node // by name
+	cluster  *cluster.Cluster
+	network  *network
+	disks    map[string]*cluster.Disk
+	groups   cluster.Groups // that bound memory; nil: the machine has none
+	killed   map[string]int // how often the kernel has ended a node for that
+	load     *workload.Load
+	operator *workload.Operator
+	began    time.Time
 
 	done     script // what was done, for a replay
 	oneFault bool   // the round under way has one fault
@@ -68,6 +72,8 @@ type result struct {
 	operations int64
 	checked    int64 // of them, in histories found linearizable
 	unknown    int64
+	moving     bool
+	moves      int64 // completed, with moving
 	struck     map[string]int
 	gaps       []time.Duration // the worst of each round in which something was broken
 	violations []string
@@ -81,10 +87,11 @@ var errMachine = errors.New("setting up disks and network")
 func runTorture(ctx context.Context, opts options) (*result, error) {
 	t := &torture{opts: opts, struck: make(map[string]int), disks: make(map[string]*cluster.Disk), nodes: make(map[string]*node),
 		killed: make(map[string]int), began: time.Now()}
-	t.done = script{Seed: opts.seed, Nodes: opts.nodes}
-	for i := range opts.nodes {
+	t.done = script{Seed: opts.seed, Nodes: opts.nodes, Spares: opts.spares, Moving: opts.moving}
+	for i := range opts.nodes + opts.spares {
 		t.names = append(t.names, fmt.Sprintf("n%d", i+1))
 	}
+	t.members = t.names[:opts.nodes]
 	ctx, t.bad = context.WithCancel(ctx)
 	defer t.bad()
 	usable, err := t.prepare()
@@ -108,8 +115,9 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	if opts.leases {
 		reads = []client.ReadOption{client.ByLease()}
 	}
-	load := workload.Config{Endpoints: t.cluster.Endpoints(), Seed: opts.seed, Reads: reads, Report: t.violation, Artefacts: opts.dir,
-		Drift: driftMax / 1000.0}
+	addresses := t.cluster.Endpoints()
+	load := workload.Config{Endpoints: addresses[:opts.nodes], Spares: addresses[opts.nodes:], Seed: opts.seed,
+		Reads: reads, Report: t.violation, Artefacts: opts.dir, Drift: driftMax / 1000.0}
 	if t.network != nil {
 		load.DialPinned = dialPinned
 	}
@@ -123,6 +131,9 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	}
 	defer t.load.Close()
 	t.load.Begin()
+	if opts.moving {
+		t.operator.KeepMoving(opts.seed, 0)
+	}
 	gaps, roundsErr := t.rounds(ctx, usable, before)
 	t.load.End()
 	operations, unknown, refused := t.load.Counts()
@@ -137,6 +148,7 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 		return nil, err
 	}
 	r := &result{seed: opts.seed, length: time.Since(t.began), operations: operations, checked: t.load.Checked(),
+		moving: opts.moving, moves: t.operator.Moves(),
 		unknown: unknown, struck: t.struck, gaps: gaps, violations: t.violations, good: t.good}
 	return r, errors.Join(roundsErr, checkErr)
 }
@@ -192,7 +204,8 @@ func (t *torture) prepare() ([]*fault, error) {
 	} else {
 		has[clocks] = true
 	}
-	has[thirdClock] = has[clocks] && len(t.names) >= 3
+	has[thirdClock] = has[clocks] && len(t.members) >= 3
+	has[spares] = t.opts.spares > 0 && len(t.members) >= membersMin
 	has[slowLeaders] = has[namespaces] && has[clocks] && !t.opts.leases
 	t.limitMemory()
 	for _, node := range t.names {
@@ -218,7 +231,7 @@ func (t *torture) prepare() ([]*fault, error) {
 }
 
 func (t *torture) startCluster(ctx context.Context) error {
-	opts := cluster.Options{Binary: t.opts.binary, Dir: t.opts.dir, Nodes: len(t.names), Shards: t.opts.shards,
+	opts := cluster.Options{Binary: t.opts.binary, Dir: t.opts.dir, Nodes: t.opts.nodes, Spares: t.opts.spares, Shards: t.opts.shards,
 		ServerArgs: append([]string{"--pprof", "--max-memory", fmt.Sprintf("%dMiB", maxMemoryMiB)}, t.opts.server...), HTTP: true, Wrap: t.groups.Wrap}
 	if t.opts.leases {
 		opts.ServerArgs = append(opts.ServerArgs, "--lease-reads")
@@ -236,15 +249,25 @@ func (t *torture) startCluster(ctx context.Context) error {
 		return err
 	}
 	t.cluster = c
-	for _, p := range c.Nodes() {
-		t.nodes[p.ID] = &node{process: p, disk: t.disks[p.ID], report: t}
+	for i, p := range c.Nodes() {
+		n := &node{process: p, disk: t.disks[p.ID], report: t}
+		t.nodes[p.ID] = n
+		if i < t.opts.nodes {
+			n.generation = 1
+		} else if err := n.makeSpare(); err != nil {
+			return err
+		}
 	}
-	t.say("%d nodes, data in %s", len(t.names), t.opts.dir)
-	return nil
+	t.say("%d nodes and %d spare machines, data in %s", t.opts.nodes, t.opts.spares, t.opts.dir)
+	t.operator, err = workload.NewOperator(ctx, c.Endpoints()[:t.opts.nodes], t.violation)
+	return err
 }
 
 // clean ends and removes what the run made, except for logs, histories and, after a violation, data.
 func (t *torture) clean() {
+	if t.operator != nil {
+		t.operator.Close()
+	}
 	if t.cluster != nil {
 		t.cluster.Close()
 	}
@@ -295,7 +318,7 @@ func (t *torture) each(names []string, do func(*node) error) error {
 func (t *torture) status(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	_, err := t.cluster.AwaitStatus(ctx, func(*client.Status) bool { return false })
+	_, err := t.operator.AwaitStatus(ctx, func(*client.Status) bool { return false })
 	return err.Error()
 }
 
