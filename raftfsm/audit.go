@@ -36,8 +36,12 @@ var ErrNoAudit = errors.New("the replica has no audit of that index")
 type capture struct {
 	index uint64
 	audit *store.Audit // nil once done is closed: it holds its store, which may have been replaced
-	begun time.Time
-	phase atomic.Int32
+	// hidden are the slots that a move hides, in order. Their checksums include moveSum, so that a replica that serves
+	// one of them, or is at another step of the move, differs from its peers.
+	hidden  []uint16
+	moveSum uint64
+	begun   time.Time
+	phase   atomic.Int32
 
 	done chan struct{}
 	// Constant once done is closed. sums are without slots that are empty and always were said to be.
@@ -70,6 +74,9 @@ func (c *capture) end(err error) {
 // mark begins an audit at an entry. FSM goroutine.
 func (m *shardMachine) mark(index uint64, from, to uint16) {
 	c := &capture{index: index, audit: m.Store().Audit(from, to), begun: time.Now(), done: make(chan struct{})}
+	if c.hidden = m.Store().HiddenSlots(); len(c.hidden) > 0 {
+		c.moveSum = m.Move().Sum()
+	}
 	if old := m.capture.Swap(c); old != nil {
 		old.giveUp()
 	}
@@ -180,6 +187,9 @@ func (a *auditor) count(ctx context.Context, c *capture) error {
 		kept, counted, err := c.audit.Count(i, rest)
 		if err != nil {
 			return err
+		}
+		if _, hidden := slices.BinarySearch(c.hidden, slot); hidden {
+			kept.Checksum, counted.Checksum = kept.Checksum+c.moveSum, counted.Checksum+c.moveSum
 		}
 		if kept != (store.Stats{}) || counted != (store.Stats{}) {
 			c.sums = append(c.sums, SlotSum{Slot: slot, Kept: kept, Counted: counted})

@@ -40,7 +40,7 @@ func (h *Host) SetVerifyPeers(p VerifyPeers) { h.verifier.peers.Store(&p) }
 // Verification is what came of a look at some slots of a shard.
 type Verification struct {
 	Shard shard.ID
-	// Slots [From, To) were looked at, of which the shard owns Slots; More: there are others behind.
+	// Slots [From, To) were looked at, of which the shard holds Slots, hidden ones included; More: there are others behind.
 	From, To uint16
 	Slots    int
 	More     bool
@@ -144,7 +144,9 @@ func (h *Host) Verify(ctx context.Context, group shard.ID, from uint16, asked bo
 	cfg := h.cfg.Verify
 	to, slots, sum := m.Store().Extent(from, cfg.SlotsMax, cfg.KeysMax, cfg.BytesMax)
 	if slots == 0 {
-		return &Verification{Shard: group, From: from, To: store.SlotCount}, nil
+		result := &Verification{Shard: group, From: from, To: store.SlotCount}
+		h.verifier.note(result) // it ends the alarms of slots that have moved away
+		return result, nil
 	}
 	r := round{life: l, peers: *peers, asked: asked}
 	result, err := r.compare(ctx, from, to)

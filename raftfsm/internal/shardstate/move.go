@@ -3,6 +3,7 @@ package shardstate
 import (
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"slices"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
@@ -84,6 +85,13 @@ func (s *MoveState) hides(slot uint16) bool {
 
 func (s *MoveState) moves(slot uint16) bool {
 	return slices.ContainsFunc(s.Ranges, func(r shard.Range) bool { return r.Contains(shard.Slot(slot)) })
+}
+
+// Sum is a checksum of the state, by which replicas compare it.
+func (s *MoveState) Sum() uint64 {
+	h := fnv.New64a()
+	fmt.Fprint(h, s.ID, s.Phase, s.Peer, s.Checksum, s.Shift, s.Chunks, s.Slots.Version)
+	return h.Sum64()
 }
 
 // Layout identifies a period in which a shard serves the same slots. Compare layouts by pointer.
