@@ -15,6 +15,7 @@ import (
 	"github.com/ostraka-db/ostraka/bench/internal/measure/expiry"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/memory"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/overload"
+	"github.com/ostraka-db/ostraka/bench/internal/measure/reshard"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/single"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/sweep"
 )
@@ -28,6 +29,7 @@ var measurements = []struct {
 	{"overload", "goodput and latency at up to ten times the sustainable load", overload.Run},
 	{"memory", "memory per key, restarts and snapshots, beside Redis", memory.Run},
 	{"expiry", "the latency of other calls while a million keys expire", expiry.Run},
+	{"reshard", "the latency of writes during a reshard, its speed and its memory", reshard.Run},
 }
 
 // Main runs the measurement that the first argument names, or else the one called fallback, and exits.
