@@ -140,9 +140,9 @@ type PositionRequest struct {
 	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Keys that the caller has recently read from its own cache, at most 4096. They count as read for LRU eviction.
 	UsedKeys [][]byte `protobuf:"bytes,110,rep,name=used_keys,json=usedKeys,proto3" json:"used_keys,omitempty"`
-	// The caller's watch follows moves of slots; see WatchCreate.markers. Without it, an epoch from before the shard's
-	// slots last changed is refused with REASON_COMPACTED rather than REASON_STALE_EPOCH: the caller chose the shards
-	// to watch by that map, so it must start over rather than retry this call.
+	// The caller's watch follows moves of slots; see WatchCreate.markers. Without it, if the map of epoch lacks a shard,
+	// every failure is REASON_COMPACTED: the caller chose the shards to watch by that map, so it must start over rather
+	// than retry this call.
 	Markers       bool `protobuf:"varint,120,opt,name=markers,proto3" json:"markers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -73,6 +73,10 @@ const (
 	Born = false
 	// RemoveFirst: a group removes the replica of a leaving node before the one that takes its place has a vote.
 	RemoveFirst = false
+	// NoMarker: no watch hears of the markers that a move leaves.
+	NoMarker = false
+	// OldWatch: a client that cannot follow moves may start or restart a watch by a map that lacks shards.
+	OldWatch = false
 	// MemoryBit: when a replica applies a write of the key "{TAG}rot/ID" with its own id, a bit of the value flips in its memory. It is not a
 	// measure that is taken out, but what the comparison of replicas must find.
 	MemoryBit = false

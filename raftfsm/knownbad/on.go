@@ -45,6 +45,8 @@ var (
 	MoveTime       = on("move-time")
 	Born           = on("born")
 	RemoveFirst    = on("remove-first")
+	NoMarker       = on("no-marker")
+	OldWatch       = on("old-watch")
 	MemoryBit      = on("memory-bit")
 )
 

@@ -88,11 +88,12 @@ func (s *Service) Register(server grpc.ServiceRegistrar) {
 }
 
 // Map implements ostrakapb.AdminServer.
-func (s *Service) Map(_ context.Context, r *ostrakapb.MapRequest) (*ostrakapb.MapResponse, error) {
+func (s *Service) Map(ctx context.Context, r *ostrakapb.MapRequest) (*ostrakapb.MapResponse, error) {
 	m := s.node.Map()
 	if m == nil {
 		return nil, reqerr.NoMap(s.node)
 	}
+	delayNewShards(ctx, m, shard.Epoch(r.GetKnownEpoch()))
 	answer := &ostrakapb.MapResponse{
 		ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(), Leaders: s.node.LeaderHints(),
 		KeyBytesMax: int64(s.settings.Limits.KeyBytesMax), ValueBytesMax: int64(s.settings.Limits.ValueBytesMax),

@@ -55,7 +55,8 @@ func (p *planner) resize(n int) []shard.ID {
 		if id < p.next.NextShard {
 			continue
 		}
-		s := shard.Shard{ID: id, Preferred: cmp.Or(founders[id], p.target.placement[id][0])}
+		s := shard.Shard{ID: id, Preferred: cmp.Or(founders[id], p.target.placement[id][0]),
+			CreatedEpoch: p.from.Map.Epoch() + 1}
 		s.Replicas = []shard.Replica{{ID: p.newReplicaID(), Node: s.Preferred, Voter: true}}
 		for _, node := range without(candidates[id], nodesOf(&s)) { // the others get theirs once they are up
 			s.Replicas = append(s.Replicas, shard.Replica{ID: p.newReplicaID(), Node: node})

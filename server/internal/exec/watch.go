@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/shard"
@@ -51,12 +51,10 @@ func (c *Call) Position(ctx context.Context, route Route, used [][]byte) (at sto
 // PositionErrorWithoutMarkers turns an error of Position into the one for a caller whose watch cannot follow moves.
 //
 // Such a caller has chosen the shards to watch by the map of its epoch. After a retryable error it would fetch a newer
-// map and retry for the same shards, and so silently miss the keys of one that it did not know. If there may be such
-// a shard, the error must be final.
+// map and retry for the same shards, and so silently miss the keys of one that it did not know. If there is such a
+// shard, the error must be final.
 func (c *Call) PositionErrorWithoutMarkers(route Route, err error) error {
-	m := c.newestMap()
-	unknown := func(s shard.Shard) bool { return s.SlotsEpoch > route.Epoch || s.SlotsEpoch == 0 && len(s.Ranges) == 0 }
-	if route.Epoch != 0 && route.Epoch < m.Epoch() && slices.ContainsFunc(m.Shards(), unknown) {
+	if route.Epoch != 0 && c.newestMap().HasShardsSince(route.Epoch) && !knownbad.OldWatch {
 		return reqerr.AtShard(route.Shard, watch.ErrSlotsMoved)
 	}
 	return err

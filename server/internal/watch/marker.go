@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -34,6 +35,9 @@ func MarkerOf(c *store.Change) raftfsm.Marker {
 
 // matchMarker appends the watches that a marker is sent to, or that it ends.
 func (x *index) matchMarker(marker raftfsm.Marker, to []*watch) []*watch {
+	if knownbad.NoMarker {
+		return to
+	}
 	x.each(func(w *watch) {
 		slot, single := shard.CommonSlot(w.start, w.end)
 		if w.markers || !single || slices.ContainsFunc(marker.Ranges, func(r shard.Range) bool { return r.Contains(slot) }) {
@@ -72,7 +76,7 @@ type refresh struct {
 // checkRestart replaces the end of a compacted watch without markers by a stale epoch, unless its client has fetched
 // the map since the shard's last move.
 func (s *Stream) checkRestart(end End) End {
-	if !end.needsMap {
+	if !end.needsMap || knownbad.OldWatch {
 		return end
 	}
 	described, _ := s.client.Map().Shard(s.hub.shard)
