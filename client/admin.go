@@ -199,38 +199,52 @@ func (a *Admin) SetEviction(ctx context.Context, policy Eviction) error {
 	return nil
 }
 
-// Status returns the state of the cluster, or of a node that is not bootstrapped. Errors: [ErrNoEndpoint],
-// [ErrUnavailable].
+// Status returns the state of the cluster, or of a node that is not bootstrapped. A node that was removed knows only
+// itself, so its answer counts only if no other endpoint gives one. Errors: [ErrNoEndpoint], [ErrUnavailable].
 func (a *Admin) Status(ctx context.Context) (*Status, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
-	var resp *ostrakapb.StatusResponse
-	err := a.query(ctx, func(ctx context.Context, n *node) (err error) {
-		resp, err = n.admin.Status(ctx, &ostrakapb.StatusRequest{})
-		return err
+	var status *Status
+	err := a.pool.untilReady(ctx, a.cfg.waitForReady, func() error {
+		if err := a.any(ctx, askStatus(&status)); status == nil {
+			return err
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("status: %w", err)
 	}
-	return statusFromProto(resp), nil
+	return status, nil
+}
+
+// askStatus stores a node's answer. That of a removed node also counts as a failure, so that the next node is asked.
+func askStatus(into **Status) func(context.Context, *node) error {
+	return func(ctx context.Context, n *node) error {
+		resp, err := n.admin.Status(ctx, &ostrakapb.StatusRequest{})
+		if err != nil {
+			return err
+		}
+		*into = statusFromProto(resp)
+		if nodes := resp.GetNodes(); len(nodes) == 1 && nodes[0].GetState() == "removed" {
+			return errors.New("the node was removed from its cluster")
+		}
+		return nil
+	}
 }
 
 // Status returns the state of the cluster as one of its nodes sees it. Errors: [ErrUnavailable], [ErrWrongCluster].
 func (c *Client) Status(ctx context.Context) (*Status, error) {
 	ctx, cancel := c.cfg.bounded(ctx)
 	defer cancel()
-	var resp *ostrakapb.StatusResponse
-	err := askAny(ctx, c.askingOrder(), func(ctx context.Context, n *node) (err error) {
-		resp, err = n.admin.Status(ctx, &ostrakapb.StatusRequest{})
-		return err
-	})
-	if err == nil && resp.GetClusterId() != "" {
-		err = c.cluster.check(resp.GetClusterId())
+	var status *Status
+	err := askAny(ctx, c.askingOrder(), askStatus(&status))
+	if err == nil && status.ClusterID != "" {
+		err = c.cluster.check(status.ClusterID)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("status: %w", err)
 	}
-	return statusFromProto(resp), nil
+	return status, nil
 }
 
 // any asks the endpoints in their order.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -97,7 +98,7 @@ func callCluster[Req, Resp any](ctx context.Context, a *Admin, changes bool,
 	}
 	err = a.pool.untilReady(ctx, true, func() error { return a.anyMember(ctx, call) })
 	if invalid, ok := errors.AsType[*InvalidError](err); ok && invalid.Field == "" { // no argument is at fault
-		err = fmt.Errorf("%w: %s", ErrRefused, invalid.Message)
+		err = fmt.Errorf("%w: %s", ErrRefused, strings.TrimPrefix(invalid.Message, "cluster change refused: "))
 	}
 	if maybeDone && errors.Is(err, ErrUnavailable) {
 		err = fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)

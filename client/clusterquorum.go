@@ -36,13 +36,7 @@ func (a *Admin) CanStop(ctx context.Context, id string) (StopCheck, error) {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
 	var status *Status
-	if err := a.pool.untilReady(ctx, true, func() error {
-		return a.anyMember(ctx, func(ctx context.Context, n *node) error {
-			resp, err := n.admin.Status(ctx, new(ostrakapb.StatusRequest))
-			status = statusFromProto(resp)
-			return err
-		})
-	}); err != nil {
+	if err := a.pool.untilReady(ctx, true, func() error { return a.anyMember(ctx, askStatus(&status)) }); err != nil {
 		return StopCheck{}, err
 	}
 	if !slices.ContainsFunc(status.Nodes, func(n NodeStatus) bool { return n.ID == id }) {
