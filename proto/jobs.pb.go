@@ -578,7 +578,8 @@ type Plan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One line each, for people.
 	Steps []string `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
-	// Slots that change shards, replicas that are added or removed, and an estimate of the bytes that are copied.
+	// Slots that change shards, replicas that are added to or removed from existing shards, and an estimate of the bytes
+	// that are copied.
 	Slots    uint32 `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
 	Replicas uint32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Bytes    uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -1265,7 +1266,9 @@ type ObserveResponse struct {
 	MemoryBytes      uint64 `protobuf:"varint,1,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	MemoryLimitBytes uint64 `protobuf:"varint,2,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
 	// The groups that the node leads.
-	Groups        []*ObservedGroup `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*ObservedGroup `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The node's replicas that have no vote by their own logs.
+	NonVoters     []uint64 `protobuf:"varint,4,rep,packed,name=non_voters,json=nonVoters,proto3" json:"non_voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1317,6 +1320,13 @@ func (x *ObserveResponse) GetMemoryLimitBytes() uint64 {
 func (x *ObserveResponse) GetGroups() []*ObservedGroup {
 	if x != nil {
 		return x.Groups
+	}
+	return nil
+}
+
+func (x *ObserveResponse) GetNonVoters() []uint64 {
+	if x != nil {
+		return x.NonVoters
 	}
 	return nil
 }
@@ -1550,11 +1560,13 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
-	"\x05slots\x18\x03 \x01(\bR\x05slots\"\x95\x01\n" +
+	"\x05slots\x18\x03 \x01(\bR\x05slots\"\xb4\x01\n" +
 	"\x0fObserveResponse\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12,\n" +
 	"\x12memory_limit_bytes\x18\x02 \x01(\x04R\x10memoryLimitBytes\x121\n" +
-	"\x06groups\x18\x03 \x03(\v2\x19.ostraka.v1.ObservedGroupR\x06groups\"\xb0\x02\n" +
+	"\x06groups\x18\x03 \x03(\v2\x19.ostraka.v1.ObservedGroupR\x06groups\x12\x1d\n" +
+	"\n" +
+	"non_voters\x18\x04 \x03(\x04R\tnonVoters\"\xb0\x02\n" +
 	"\rObservedGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +

@@ -48,6 +48,16 @@ func (h *Host) LedGroups(slots bool) (led []LedGroup) {
 	return led
 }
 
+// NonVoters returns this node's replicas that have no vote by their own logs. A leader knows of a promotion first.
+func (h *Host) NonVoters() (ids []shard.ReplicaID) {
+	for _, r := range h.replicas() {
+		if standing := h.Standing(r.group, r.id); !standing.Voter || standing.Joining {
+			ids = append(ids, r.id)
+		}
+	}
+	return ids
+}
+
 // committedMembers returns the replicas of the Raft configuration, or none if it may not be committed.
 func (l *life) committedMembers() (voters, nonVoters []shard.ReplicaID) {
 	// Raft uses a configuration before the log has it, so the index is read last.

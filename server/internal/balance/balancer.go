@@ -2,10 +2,14 @@ package balance
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/shard"
 )
+
+// holdBack is how long the balancer pauses after a cancellation, or it would take up what an operator has just stopped.
+const holdBack = 5 * time.Minute
 
 // runBalancer starts the balancer's jobs, and sets the goals. A repair starts whatever else runs, since that may be
 // waiting for it.
@@ -30,7 +34,7 @@ func (p *planner) startJob(kind raftfsm.JobKind) {
 
 // needsRepair reports whether a replica on a node that is gone can be re-created on another.
 func (p *planner) needsRepair() bool {
-	return slices.ContainsFunc(p.shards, func(s shard.Shard) bool {
+	return p.goneMetaVoter() >= 0 || slices.ContainsFunc(p.shards, func(s shard.Shard) bool {
 		isGone := func(r shard.Replica) bool { return p.gone(r.Node) && !p.leaving(r.Node) }
 		return slices.ContainsFunc(p.surplus(&s, p.target.placement[s.ID]), isGone) && !p.lost(&s)
 	})
@@ -50,12 +54,11 @@ func (p *planner) needsRebalance() bool {
 	})
 }
 
-// justCancelled reports whether a job of some kinds was cancelled within RepairAfter. The balancer holds back for that
-// long, or it would at once take up what an operator has stopped.
+// justCancelled reports whether a job of some kinds was cancelled within holdBack, or RepairAfter if that is shorter.
 func (p *planner) justCancelled(kinds func(raftfsm.JobKind) bool) bool {
 	return slices.ContainsFunc(p.next.Jobs, func(j raftfsm.Job) bool {
 		return kinds(j.Change.Kind) && (j.State == raftfsm.JobCancelling ||
-			j.State == raftfsm.JobCancelled && p.since(j.FinishedAt) < p.from.RepairAfter())
+			j.State == raftfsm.JobCancelled && p.since(j.FinishedAt) < min(holdBack, p.from.RepairAfter()))
 	})
 }
 

@@ -129,8 +129,10 @@ func (p *planner) isComplete(job *raftfsm.Job) (complete bool, waiting string) {
 		return true, ""
 	case job.State == raftfsm.JobCancelling:
 		return p.placed(false)
-	case p.awaitsTurn(job):
+	case p.mover != nil && (p.awaitsTurn(job) || kind == raftfsm.JobAddNode && p.awaitsSlots(job.Change.Node)):
 		return false, fmt.Sprintf("job %d is moving slots", p.mover.ID)
+	case p.awaitsTurn(job):
+		return false, ""
 	case kind == raftfsm.JobMove:
 		return true, ""
 	}
@@ -140,6 +142,8 @@ func (p *planner) isComplete(job *raftfsm.Job) (complete bool, waiting string) {
 		nodeWait = p.awaitJoining(job.Change.Node)
 	case raftfsm.JobRemoveNode:
 		nodeWait = p.stepRemoval(job.Change.Node)
+	case raftfsm.JobRepair:
+		nodeWait = p.repairMeta()
 	}
 	if placed, why := p.placed(kind == raftfsm.JobRemoveNode || kind == raftfsm.JobSetReplicas); !placed {
 		return false, why

@@ -23,6 +23,11 @@ func (p *planner) awaitJoining(node shard.NodeID) string {
 	return p.awaitMetaVoters()
 }
 
+// awaitsSlots reports whether some of a node's share of the data is still to arrive by moves.
+func (p *planner) awaitsSlots(node shard.NodeID) bool {
+	return slices.ContainsFunc(p.pending, func(t shard.SlotMove) bool { return holds(p.shard(t.To), node) })
+}
+
 // awaitMetaVoters is empty if the meta group has all the voters that it should have. While a node is down it may be
 // unable to promote any, which is not waited for.
 func (p *planner) awaitMetaVoters() string {
@@ -31,11 +36,36 @@ func (p *planner) awaitMetaVoters() string {
 		switch {
 		case p.down(m.Node):
 			return ""
-		case m.Voter:
+		case p.obs.votes(m):
 			voters++
 		}
 	}
 	if voters < min(len(p.from.Meta), raftfsm.MetaVotersMax) {
+		return metaChanging
+	}
+	return ""
+}
+
+// goneMetaVoter returns the index in the meta group of a voter on a node that is gone, if a node that is up can vote in
+// its place; else -1.
+func (p *planner) goneMetaVoter() int {
+	members := p.next.Meta
+	if !slices.ContainsFunc(members, func(m raftfsm.Member) bool { return !m.Voter && p.up(m.Node) && !p.leaving(m.Node) }) {
+		return -1
+	}
+	return slices.IndexFunc(members, func(m raftfsm.Member) bool {
+		return m.Voter && p.gone(m.Node) && !p.leaving(m.Node) && hasQuorum(members, m.Node, p.up)
+	})
+}
+
+// repairMeta replaces a gone voter of the meta group with a non-voter on the same node. The group's leader then gives
+// the vote to another node. It says what the repair waits for; empty: it is complete.
+func (p *planner) repairMeta() string {
+	if at := p.goneMetaVoter(); at >= 0 {
+		p.next.Meta, p.changed = slices.Clone(p.next.Meta), true
+		p.next.Meta[at].Replica, p.next.Meta[at].Voter = p.newReplicaID(), false
+	}
+	if !p.obs.Groups[shard.MetaGroup].hasOnly(p.next.Meta) {
 		return metaChanging
 	}
 	return ""
@@ -60,7 +90,7 @@ func (p *planner) stepRemoval(node shard.NodeID) string {
 		p.edits = append(p.edits,
 			func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { return s.WithNodeRemoved(node) })
 	case !inMeta:
-	case !hasQuorum(p.from.Meta, node, p.up):
+	case !hasQuorum(p.next.Meta, node, p.up):
 		return fmt.Sprintf("the meta group needs %s for its quorum until more nodes are up", node)
 	case !p.metaShrinks && (meta.hasOnly(p.from.Meta) || !p.up(node)):
 		// One at a time, so that the quorum above is the real one. A dead voter may be what holds up the one before.

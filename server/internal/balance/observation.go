@@ -27,6 +27,8 @@ type Node struct {
 	Away time.Duration
 	// Memory is what the node's replicas use. MemoryLimit is 0 if there is none.
 	Memory, MemoryLimit int64
+	// NonVoters are the node's replicas that have no vote by their own logs, whatever their leaders say.
+	NonVoters []shard.ReplicaID
 }
 
 // Group is a Raft group as its leader sees it.
@@ -69,6 +71,11 @@ func (g Group) memoryFor(bytes int64) int64 {
 		return bytes
 	}
 	return int64(float64(bytes) * float64(g.Memory) / float64(g.Bytes))
+}
+
+// votes reports whether a member has a vote, and knows it if its node answered.
+func (o *Observation) votes(m raftfsm.Member) bool {
+	return m.Voter && !slices.Contains(o.Nodes[m.Node].NonVoters, m.Replica)
 }
 
 func (o *Observation) bytesIn(ranges []shard.Range) (bytes int64) {

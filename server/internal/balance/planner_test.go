@@ -64,6 +64,25 @@ func TestAddedNodesGetTheirShare(t *testing.T) {
 	}
 }
 
+func TestNodesThatJoinTogetherAllWaitForTheirData(t *testing.T) {
+	w := newWorld(t, 1, 3, 1, 1, 3)
+	w.fill(64 << 10)
+	w.start(addNodeRequest(testNode(4, 1)))
+	w.run(addNodeRequest(testNode(5, 1)))
+	w.checkEven(5)
+}
+
+func TestJobWaitsUntilNewReplicasKnowThatTheyVote(t *testing.T) {
+	w := newWorld(t, 1, 2, 1, 1, 1)
+	w.unaware = []shard.ReplicaID{w.state.NextReplica}
+	id := w.start(replicasRequest(2))
+	if w.wait(time.Minute); w.job(id).FinishedAt != 0 {
+		t.Fatal("the job is done")
+	}
+	w.unaware = nil
+	w.await(id, raftfsm.JobDone)
+}
+
 func TestAddNodeKeepsShardsIfAsked(t *testing.T) {
 	w := newWorld(t, 1, 3, 1, 1, 3)
 	r := addNodeRequest(testNode(4, 1))
@@ -155,6 +174,9 @@ func TestBalancerRepairsAfterTheStatedTime(t *testing.T) {
 	w.settle()
 	if w.checkWhole(); len(w.state.GroupsOn("n1")) != 1 || w.copies != 3 {
 		t.Fatalf("n1 is in groups %v after %d copies", w.state.GroupsOn("n1"), w.copies)
+	}
+	if voters := w.observe().Groups[shard.MetaGroup].Voters; !slices.Equal(voters, []shard.ReplicaID{2, 3, 4, 5, 6}) {
+		t.Errorf("the meta group's voters are %v", voters)
 	}
 	delete(w.deadSince, "n1")
 	w.settle()

@@ -142,9 +142,10 @@ func (p *planner) placed(strict bool) (placed bool, waiting string) {
 	for i := range p.shards {
 		s := &p.shards[i]
 		missing, surplus := p.changes(s)
-		awaited := func(r shard.Replica) bool { return !r.Voter && (strict || !p.down(r.Node)) }
-		unfinished := len(missing)+len(surplus) > 0 || slices.ContainsFunc(s.Replicas, awaited)
-		if p.lost(s) && !(strict && unfinished) || !unfinished && p.obs.Groups[s.ID].hasOnly(raftfsm.MembersOf(*s)) {
+		members := raftfsm.MembersOf(*s)
+		awaited := func(m raftfsm.Member) bool { return !p.obs.votes(m) && (strict || !p.down(m.Node)) }
+		unfinished := len(missing)+len(surplus) > 0 || slices.ContainsFunc(members, awaited)
+		if p.lost(s) && !(strict && unfinished) || !unfinished && p.obs.Groups[s.ID].hasOnly(members) {
 			continue
 		}
 		placed, waiting = false, cmp.Or(waiting, p.obstacle(s, missing))

@@ -23,6 +23,8 @@ type world struct {
 	deadSince map[shard.NodeID]time.Time
 	limits    map[shard.NodeID]int64
 	slotBytes [shard.SlotCount]int64
+	// unaware are replicas that don't learn of their promotion.
+	unaware []shard.ReplicaID
 	// abortShare is the share of moves that are aborted.
 	abortShare float64
 
@@ -110,7 +112,7 @@ func (w *world) observe() *Observation {
 		}
 	}
 	for _, n := range w.state.Map.Nodes() {
-		obs.Nodes[n.ID] = Node{Up: true, Memory: memory[n.ID], MemoryLimit: w.limits[n.ID]}
+		obs.Nodes[n.ID] = Node{Up: true, Memory: memory[n.ID], MemoryLimit: w.limits[n.ID], NonVoters: w.unaware}
 		if !w.alive(n.ID) {
 			obs.Nodes[n.ID] = Node{Away: w.now.Sub(w.deadSince[n.ID])}
 		}

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/balance"
 	"github.com/ostraka-db/ostraka/server/internal/control"
@@ -31,6 +33,7 @@ const (
 type Service struct {
 	node     *control.Node
 	log      *slog.Logger
+	warnings rate.Sometimes
 	observer *observer
 	// last is the result of the latest step; nil unless this node leads the meta group.
 	last atomic.Pointer[balance.Result]
@@ -38,7 +41,7 @@ type Service struct {
 
 // New returns the service of a node.
 func New(node *control.Node, log *slog.Logger) *Service {
-	return &Service{node: node, log: log, observer: &observer{node: node}}
+	return &Service{node: node, log: log, warnings: rate.Sometimes{Interval: stepTimeout}, observer: &observer{node: node}}
 }
 
 // Run steps the jobs whenever this node leads the meta group, until ctx ends.
@@ -75,7 +78,7 @@ func (s *Service) stepIfLeader(ctx context.Context, meta *raftfsm.Meta) (busy bo
 		return busy
 	}
 	if err := s.step(ctx, meta, state); err != nil && ctx.Err() == nil && meta.IsLeader() {
-		s.log.Warn("could not advance the jobs", "error", err)
+		s.warnings.Do(func() { s.log.Warn("could not advance the jobs", "error", err) })
 	}
 	return busy
 }

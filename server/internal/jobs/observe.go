@@ -120,7 +120,7 @@ func merge(m *shard.Map, parts []*ostrakapb.ObserveResponse, slots bool) *balanc
 		}
 		node := m.Nodes()[i].ID
 		obs.Nodes[node] = balance.Node{Up: true, Memory: int64(part.GetMemoryBytes()),
-			MemoryLimit: int64(part.GetMemoryLimitBytes())}
+			MemoryLimit: int64(part.GetMemoryLimitBytes()), NonVoters: convert[shard.ReplicaID](part.GetNonVoters())}
 		for _, g := range part.GetGroups() {
 			id := shard.ID(g.GetGroup())
 			if g.GetTerm() < terms[id] {
@@ -159,7 +159,8 @@ func (s *Service) Observe(_ context.Context, r *ostrakapb.ObserveRequest) (*ostr
 
 func observeHost(host *raftfsm.Host, slots bool) *ostrakapb.ObserveResponse {
 	use := host.Memory()
-	answer := &ostrakapb.ObserveResponse{MemoryBytes: uint64(use.Used), MemoryLimitBytes: uint64(use.Limit)}
+	answer := &ostrakapb.ObserveResponse{MemoryBytes: uint64(use.Used), MemoryLimitBytes: uint64(use.Limit),
+		NonVoters: convert[uint64](host.NonVoters())}
 	for _, g := range host.LedGroups(slots) {
 		group := &ostrakapb.ObservedGroup{Group: uint32(g.Group), Term: g.Term, Voters: convert[uint64](g.Voters),
 			NonVoters: convert[uint64](g.NonVoters), Bytes: uint64(g.Bytes), MemoryBytes: uint64(g.Memory),

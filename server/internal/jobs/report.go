@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -77,9 +78,9 @@ func (s *Service) encodeJob(state *raftfsm.ClusterState, job *raftfsm.Job) *ostr
 		message.State = ostrakapb.JobState_JOB_STATE_QUEUED
 		return message
 	}
-	// The mean since the job's turn came. Until the first bytes have arrived, the bandwidth is the best guess.
+	// The mean from the job's turn until all is copied. Until the first bytes have arrived, the bandwidth is the best guess.
 	rate := float64(state.BytesPerSecond())
-	if elapsed := until - max(job.StartedAt, job.PlannedAt); elapsed > 0 && done.Bytes > 0 {
+	if elapsed := cmp.Or(job.PlacedAt, until) - max(job.StartedAt, job.PlannedAt); elapsed > 0 && done.Bytes > 0 {
 		rate = float64(done.Bytes) * 1000 / float64(elapsed)
 		message.BytesPerSecond = uint64(rate)
 	}
