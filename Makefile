@@ -133,6 +133,10 @@ bench-memory: build ## measure memory, restarts and snapshots (10 min): MEMORY='
 bench-expiry: build ## measure latency while a million keys expire at once (7 min)
 	go run ./bench/measure expiry -binary $(CURDIR)/ostraka
 
+RESHARD ?=
+bench-reshard: build ## measure a reshard of 4 million keys under writes (3 min): RESHARD='-to 4'
+	go run ./bench/measure reshard -binary $(CURDIR)/ostraka $(RESHARD)
+
 OVERLOAD ?=
 bench-overload: build ## measure up to tenfold overload (5 min): OVERLOAD='-loads writes'
 	mkdir -p data

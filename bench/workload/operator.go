@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -152,9 +153,7 @@ func RandomReshard(random *rand.Rand) client.ClusterChange {
 func (o *Operator) RandomMove(ctx context.Context, random *rand.Rand) client.ClusterChange {
 	length := 1 + random.IntN(shard.SlotCount/2)
 	from, pick := random.IntN(shard.SlotCount-length+1), random.Int() // drawn first, so that a seed keeps its script
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	status, err := o.AwaitStatus(ctx, func(*client.Status) bool { return true })
+	status, err := o.anyStatus(ctx)
 	if err != nil || len(status.Shards) < 2 {
 		return client.Reshard{Shards: 2 + pick%(randomShardsMax-1)}
 	}
@@ -233,7 +232,7 @@ func (o *Operator) AtRest(ctx context.Context, look func()) error {
 			break
 		}
 		if waiting.Err() != nil {
-			return fmt.Errorf("the cluster is not at rest after %s: %w", restMax, why)
+			return fmt.Errorf("the cluster is not at rest after %s: %w\n%s", restMax, why, o.describe(ctx))
 		}
 		why = err
 	}
@@ -241,6 +240,28 @@ func (o *Operator) AtRest(ctx context.Context, look func()) error {
 		look()
 	}
 	return nil
+}
+
+// describe returns the cluster's status, with a line for each node and shard.
+func (o *Operator) describe(ctx context.Context) string {
+	s, err := o.anyStatus(ctx)
+	if err != nil {
+		return err.Error()
+	}
+	var b strings.Builder
+	for _, n := range s.Nodes {
+		fmt.Fprintf(&b, "%+v\n", n)
+	}
+	for _, sh := range slices.Concat(s.Shards, s.RetiredShards) {
+		fmt.Fprintf(&b, "shard %d, %d slots: %+v\n", sh.ID, sh.Slots, sh.Replicas)
+	}
+	return b.String()
+}
+
+func (o *Operator) anyStatus(ctx context.Context) (*client.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return o.AwaitStatus(ctx, func(*client.Status) bool { return true })
 }
 
 // checkRest returns why the cluster is not at rest.
@@ -265,7 +286,7 @@ func (o *Operator) checkRest(ctx context.Context, admin *client.Admin) error {
 			o.Start(ctx, client.SetReplicas{Replicas: o.replicas}))
 	}
 	if !cluster.Healthy(status) || len(status.Jobs) > 0 {
-		return fmt.Errorf("it is not healthy: %+v", *status)
+		return errors.New("it is not healthy")
 	}
 	if err := o.checkOwners(ctx, admin, shards); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,8 @@ type Options struct {
 	Length time.Duration
 	// Quiet is for how long the clients rest after each round of faults, on average; 0: they never do.
 	Quiet time.Duration
+	// Beat is the unit of the clients' pauses between operations. A longer one costs less CPU. Default: 200 ms.
+	Beat time.Duration
 	// Only names the faults to inject; empty: all.
 	Only []string
 	// Moving keeps moves of slots running all the time, with MovePause between two of them.
@@ -177,7 +180,7 @@ func (w *world) open(ctx context.Context) error {
 		Seed: w.opts.Seed, Dial: w.network.Host(clientsHost).Dial, DialPinned: w.network.Host(readersHost).Dial,
 		Crowd: workload.Crowd{Registers: 8, Banks: 2, Counters: 1, Sets: 1, Lives: 1, Locks: 2, Scans: 1, Probes: 6,
 			Pinned: 1},
-		ClientsMax: clientsMax, Beat: 200 * time.Millisecond, ProbeEvery: time.Second,
+		ClientsMax: clientsMax, Beat: cmp.Or(w.opts.Beat, 200*time.Millisecond), ProbeEvery: time.Second,
 		Report: w.violation, Artefacts: w.opts.Artefacts, ChecksLate: true})
 	if err != nil {
 		return errors.Join(err, w.operator.Close())

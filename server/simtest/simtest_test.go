@@ -25,6 +25,7 @@ var (
 	minutes   = flag.Float64("minutes", -1, "real minutes for which simulations are begun; 0: there is one; less: none")
 	length    = flag.Duration("length", 10*time.Minute, "virtual time of each")
 	quiet     = flag.Duration("quiet", 0, "virtual time for which clients rest after a round, on average")
+	beat      = flag.Duration("beat", 0, "unit of the clients' pauses; a longer one costs less CPU. 0: 200ms")
 	only      = flag.String("only", "", "faults to inject, separated by commas; empty: all")
 	moving    = flag.Bool("moving", false, "keep moves of slots running all the time")
 	movePause = flag.Duration("move-pause", time.Second, "virtual time between two of those moves")
@@ -90,7 +91,7 @@ func TestSimulations(t *testing.T) {
 
 func simulate(t *testing.T, seed uint64) *Result {
 	return Run(t, Options{Seed: seed, Length: *length, Quiet: *quiet, Only: split(*only),
-		Moving: *moving, MovePause: *movePause, Artefacts: *artefacts})
+		Beat: *beat, Moving: *moving, MovePause: *movePause, Artefacts: *artefacts})
 }
 
 // simulateAside has another process carry out a simulation. One hardly keeps a second processor busy, for most of what happens in it follows on
@@ -98,7 +99,7 @@ func simulate(t *testing.T, seed uint64) *Result {
 func simulateAside(ctx context.Context, seed uint64) (*Result, error) {
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSimulations$", "-test.timeout=0", "-child", fmt.Sprintf("-seed=%d", seed),
 		"-length="+length.String(), "-quiet="+quiet.String(), "-only="+*only, "-artefacts="+*artefacts,
-		fmt.Sprint("-moving=", *moving), "-move-pause="+movePause.String())
+		"-beat="+beat.String(), fmt.Sprint("-moving=", *moving), "-move-pause="+movePause.String())
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said
