@@ -328,7 +328,8 @@ func TestNoProcessSurvivesAStoppedGuard(t *testing.T) {
 func TestJobControl(t *testing.T) {
 	j := newJob(t, `echo $$ >command; read line; echo "$line"; read line </dev/tty; echo "$line"`)
 	j.start(true, "sh", "-i")
-	j.press("$HOLD | cat >output\n")
+	j.press("$HOLD | sh -c 'echo $$ >reader; exec cat' >output\n")
+	j.pid("reader") // if it missed the Ctrl-Z, the shell would go on waiting for it
 	j.pid("command")
 	isStopped := func() bool { return j.stopped("holder") && j.stopped("command") }
 	j.press("\x1a") // Ctrl-Z

@@ -58,7 +58,7 @@ func (w *witness) start() {
 		fmt.Fprintf(&script, "trap 'exit %[1]d' %[1]d; ", s)
 	}
 	shell := exec.Command("/bin/sh", "-c", script.String()+"read line; exit 0")
-	if stdin, err := shell.StdinPipe(); err == nil && shell.Start() == nil {
+	if stdin, err := shell.StdinPipe(); err == nil && withStopsBlocked(shell.Start) == nil {
 		w.shell, w.stdin = shell, stdin
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strconv"
 	"syscall"
@@ -31,6 +32,21 @@ func executable() (string, error) { return "/proc/self/exe", nil }
 func setProcessName() { _ = os.WriteFile("/proc/self/comm", []byte(processName), 0) }
 
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
+
+// withStopsBlocked runs start, whose child then has the terminal's stop signals blocked. Go starts a child with vfork.
+// If Ctrl-Z stopped the child before its exec, the waiting thread could not stop, and the user's shell would wait for
+// the job forever.
+func withStopsBlocked(start func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var stops, before unix.Sigset_t
+	stops.Val[0] = 1<<(unix.SIGTSTP-1) | 1<<(unix.SIGTTIN-1) | 1<<(unix.SIGTTOU-1)
+	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &stops, &before); err != nil {
+		return err
+	}
+	defer unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
+	return start()
+}
 
 // resistStop has the kernel send this process SIGCONT at intervals, so that not even SIGSTOP keeps it from enforcing a
 // deadline. It does nothing if no timer can be created. See timer_create(2).

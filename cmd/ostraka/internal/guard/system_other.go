@@ -21,3 +21,5 @@ func dieWithParent(*syscall.SysProcAttr) {}
 func resistStop(time.Duration) {}
 
 func descendants([]process) []process { return nil }
+
+func withStopsBlocked(start func() error) error { return start() }
