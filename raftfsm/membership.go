@@ -250,7 +250,7 @@ var (
 	errChangePending = fmt.Errorf("%w: the previous membership change is not committed yet", ErrNotReady)
 	// errNoConfiguration: a change can't be tied to the configuration that was looked at.
 	errNoConfiguration = errors.New("the index of the group's configuration is not known")
-	// errMapBehind: the group has members that the state known here has not heard of.
+	// errMapBehind: the group has gained or lost members since the state known here.
 	errMapBehind = errors.New("this node's cluster state is older than the Raft configuration")
 )
 
@@ -429,6 +429,10 @@ func (s *memberStep) add(ctx context.Context) (did bool, err error) {
 			continue
 		}
 		s.open = true
+		if w.Voter { // it was a member, so a leader with a newer state has removed it
+			err = errors.Join(err, fmt.Errorf("%w: replica %d is no longer in it", errMapBehind, w.Replica))
+			continue
+		}
 		standing, asked := s.cluster.Standing(ctx, s.life.replica.group, w)
 		if asked != nil || !standing.Running {
 			err = errors.Join(err, asked)

@@ -34,6 +34,8 @@ type memberTest struct {
 	settling func(shard.NodeID) error
 	// deaf nodes don't answer Standing.
 	deaf map[shard.NodeID]bool
+	// next, where set, are the nodes that follow wants once all members vote.
+	next []shard.NodeID
 }
 
 type heldReplica struct {
@@ -251,6 +253,11 @@ func (c *memberTest) run(n *testNode) {
 // follow lets every running node take up what is wanted.
 func (c *memberTest) follow() {
 	c.t.Helper()
+	members, _ := c.State().Members(1)
+	if c.next != nil && !slices.ContainsFunc(members, func(m Member) bool { return !m.Voter }) {
+		c.want(c.next...)
+		c.next = nil
+	}
 	for _, n := range c.nodes {
 		if n.host == nil {
 			continue
@@ -656,6 +663,23 @@ func TestOldStateIsNotActedUpon(t *testing.T) {
 		c.state = after
 		c.mu.Unlock()
 		c.settledOn("n1", "n2", "n3")
+	})
+}
+
+// A leader with an old state does not add a removed voter back, though it still runs: its node may be about to go.
+func TestRemovedVoterIsNotAddedBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemberTest(t, 3, 3, nil)
+		lead, before := c.leader(), c.State()
+		l := lead.group(1).replica.current.Load()
+		members := func() int { return len(l.raft.GetConfiguration().Configuration().Servers) }
+		c.want(lead.id, c.others(lead)[0].id)
+		c.eventually("it is removed", func() bool { return members() == 2 })
+		_ = c.change(func(*ClusterState) (*ClusterState, error) { return before, nil })
+		time.Sleep(10 * time.Second)
+		if members() != 2 {
+			t.Error("it was added back")
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -240,9 +241,9 @@ func (c *memberTest) cutOnce(victims string, begin func() []shard.NodeID, come f
 	return len(acked)
 }
 
-// A replica moves to another node: the old one is removed, a fresh one is added without a vote, catches up, and gets the vote. The power of the leader, of
-// another voter that stays, or of all is cut after each of these steps: while only the leader's disk has it, so that the next leader may overrule it, and once
-// it is committed.
+// A replica moves to another node: a fresh one is added without a vote, catches up and is promoted, and the old one is
+// removed. The power of the leader, of another voter that stays, or of all is cut after each of these steps: while only
+// the leader's disk has it, so that the next leader may overrule it, and once it is committed.
 func TestPowerCutAtEachStepOfAMove(t *testing.T) {
 	slowWithRace(t, "TestGroupGrowsAndShrinks")
 	pending := func(_ *memberTest, l *life) bool { return l.raft.CommitIndex() < l.stores.Log.ConfigurationIndex() }
@@ -253,13 +254,13 @@ func TestPowerCutAtEachStepOfAMove(t *testing.T) {
 		changes int // of the members, so far
 		taken   func(*memberTest, *life) bool
 	}{
-		{"the removal is pending", 1, pending},
-		{"the old one is removed", 1, committed},
-		{"the addition is pending", 2, pending},
-		{"the fresh one is added", 2, committed},
-		{"it has caught up", 2, caughtUp},
-		{"its vote is pending", 3, pending},
-		{"it has a vote", 3, committed},
+		{"the addition is pending", 1, pending},
+		{"the fresh one is added", 1, committed},
+		{"it has caught up", 1, caughtUp},
+		{"its vote is pending", 2, pending},
+		{"it has a vote", 2, committed},
+		{"the removal is pending", 3, pending},
+		{"the old one is removed", 3, committed},
 	} {
 		for _, victims := range []string{"the leader", "another", "all"} {
 			t.Run(step.name+", "+victims, func(t *testing.T) {
@@ -274,11 +275,27 @@ func TestPowerCutAtEachStepOfAMove(t *testing.T) {
 						}
 					})
 					var servers []raft.Server
+					// The next step waits for the cut, or the moment between two would be too short to be seen.
+					var mayPromote atomic.Bool
+					var left []shard.NodeID
+					mayPromote.Store(step.changes > 1)
+					c.settling = func(shard.NodeID) error {
+						if !mayPromote.Load() {
+							return errors.New("not yet")
+						}
+						return nil
+					}
 					changes := 0
 					begin := func() []shard.NodeID {
 						first := c.leader()
 						servers = first.group(1).replica.current.Load().raft.GetConfiguration().Configuration().Servers
-						left := c.without(c.others(first)[1]) // others[0] is who is cut as another
+						old := c.others(first)[1].id // others[0] is who is cut as another
+						all := []shard.NodeID{"n1", "n2", "n3", "n4"}
+						c.want(all...)
+						left = slices.DeleteFunc(all, func(id shard.NodeID) bool { return id == old })
+						if step.changes > 2 {
+							c.next = left
+						}
 						c.follow()
 						lead.Store(first)
 						return left
@@ -288,7 +305,12 @@ func TestPowerCutAtEachStepOfAMove(t *testing.T) {
 						if now := l.raft.GetConfiguration().Configuration().Servers; !sameServers(now, servers) {
 							servers, changes = now, changes+1
 						}
-						return changes == step.changes && step.taken(c, l)
+						come := changes == step.changes && step.taken(c, l)
+						if come {
+							mayPromote.Store(true)
+							c.next = left
+						}
+						return come
 					})
 				})
 			})
