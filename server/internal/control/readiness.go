@@ -148,7 +148,7 @@ func (n *Node) followMeta(part *membership) {
 		} else {
 			ready = false
 		}
-		if problem != logged && (current || !starting) && !n.draining.Load() {
+		if problem != logged && (quorum.started || !starting) && !n.draining.Load() {
 			if logged = problem; problem != "" {
 				n.cfg.Logger.Warn(problem)
 			} else {
