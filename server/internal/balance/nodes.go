@@ -28,19 +28,21 @@ func (p *planner) awaitsSlots(node shard.NodeID) bool {
 	return slices.ContainsFunc(p.pending, func(t shard.SlotMove) bool { return holds(p.shard(t.To), node) })
 }
 
-// awaitMetaVoters is empty if the meta group has all the voters that it should have. While a node is down it may be
+// awaitMetaVoters is empty if the meta group has all the voters that it should have. While a voter is down it may be
 // unable to promote any, which is not waited for.
 func (p *planner) awaitMetaVoters() string {
-	voters := 0
-	for _, m := range p.from.Meta {
+	voters, candidates := 0, 0
+	for _, m := range p.next.Meta {
 		switch {
-		case p.down(m.Node):
+		case p.down(m.Node) && m.Voter:
 			return ""
 		case p.obs.votes(m):
 			voters++
+		case !p.down(m.Node):
+			candidates++
 		}
 	}
-	if voters < min(len(p.from.Meta), raftfsm.MetaVotersMax) {
+	if candidates > 0 && voters < raftfsm.MetaVotersMax {
 		return metaChanging
 	}
 	return ""
@@ -68,7 +70,7 @@ func (p *planner) repairMeta() string {
 	if !p.obs.Groups[shard.MetaGroup].hasOnly(p.next.Meta) {
 		return metaChanging
 	}
-	return ""
+	return p.awaitMetaVoters()
 }
 
 // stepRemoval takes a drained node out of the meta group, and then out of the cluster. It says what the removal waits
