@@ -38,6 +38,8 @@ type Host struct {
 	useWindow atomic.Int64 // nanoseconds; see ShardUse.Window
 
 	snapshotPace *snapshotPace
+	// snapshotCopies counts the snapshots that are being sent to new replicas.
+	snapshotCopies atomic.Int64
 	// checkingClocks holds a token during DecideClock; metaChanged holds one after the cluster's state has changed.
 	checkingClocks, metaChanged chan struct{}
 	// movesDue holds a token when a move may have work to do.

@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -42,6 +43,9 @@ func (h *Host) LedGroups(slots bool) (led []LedGroup) {
 		}
 		if copied := l.copied.Load(); copied != nil {
 			g.Move = *copied
+		}
+		if sending := l.snapshotCopy.Load(); sending != nil && slices.Contains(g.NonVoters, sending.to) {
+			g.CopyBytes = sending.sent.Load()
 		}
 		led = append(led, g)
 	}

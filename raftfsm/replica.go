@@ -79,6 +79,7 @@ type life struct {
 	expiring          atomic.Pointer[chan struct{}] // closed when the tick that Read.logExpiry has on its way was answered; nil: there is none
 	moving            atomic.Bool                   // a mover runs
 	copied            atomic.Pointer[MoveProgress]  // of the copy that it is making
+	snapshotCopy      atomic.Pointer[snapshotCopy]  // the latest that was sent to a new replica
 	agreed            agreement
 	recall            recall
 	odd               sync.Map   // ReplicaID → string: replicas that this leader found to be odd, and why
@@ -210,7 +211,8 @@ func (r *replica) run(stores *storage.Replica) (*life, error) {
 	l := &life{replica: r, stores: stores, facade: facade, fsm: f}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	f.ctx = l.ctx
-	l.raft, err = raft.NewRaft(config, l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots, facade)
+	l.raft, err = raft.NewRaft(config, l.fsm, announcedLog{stores.Log, facade}, stores.Stable, stores.Snapshots,
+		pacedTransport{facade, l})
 	if err != nil {
 		l.cancel()
 		return nil, errors.Join(err, facade.Close())

@@ -45,14 +45,19 @@ func inJobCluster(t *testing.T, nodes, members int, shards uint32, valueBytes in
 		}
 		c.specs = c.specs[:members]
 		c.bootstrap(ctx, shards)
-		for i := range jobKeys {
-			retried(c, func(conn *grpc.ClientConn) (*ostrakapb.SetResponse, error) {
-				return ostrakapb.NewKVClient(conn).Set(ctx,
-					&ostrakapb.SetRequest{Key: fmt.Append(nil, "k", i), Value: make([]byte, valueBytes)})
-			})
-		}
+		c.setKeys(valueBytes)
 		test(c)
 	})
+}
+
+func (c *jobCluster) setKeys(valueBytes int) {
+	c.t.Helper()
+	for i := range jobKeys {
+		retried(c, func(conn *grpc.ClientConn) (*ostrakapb.SetResponse, error) {
+			return ostrakapb.NewKVClient(conn).Set(c.ctx,
+				&ostrakapb.SetRequest{Key: fmt.Append(nil, "k", i), Value: make([]byte, valueBytes)})
+		})
+	}
 }
 
 // retried makes a call until it succeeds or is refused.
@@ -99,9 +104,7 @@ func (c *jobCluster) await(id uint64, state ostrakapb.JobState) *ostrakapb.Job {
 
 func (c *jobCluster) complete(r *ostrakapb.ChangeRequest) *ostrakapb.Job {
 	c.t.Helper()
-	job := c.await(c.change(r).GetJob().GetId(), ostrakapb.JobState_JOB_STATE_DONE)
-	c.t.Logf("%s took %d ms", job.GetDescription(), job.GetFinishedMs()-job.GetStartedMs())
-	return job
+	return c.await(c.change(r).GetJob().GetId(), ostrakapb.JobState_JOB_STATE_DONE)
 }
 
 func (c *jobCluster) configure(r *ostrakapb.SetBalancingRequest) {
@@ -192,8 +195,11 @@ func TestJobsGrowASingleNodeAndShrinkAgain(t *testing.T) {
 }
 
 func TestJobOutlivesTheMetaLeaderAndCanBeCancelled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("moves megabytes")
+	}
 	inJobCluster(t, 3, 3, 1, 64<<10, func(c *jobCluster) { // 4 MiB
-		leader := slices.IndexFunc(c.configs, func(cfg Config) bool { return cfg.ID == c.status().GetMetaLeader() })
+		leader := slices.IndexFunc(c.nodes, func(n *Node) bool { return n.Host().Meta().IsLeader() })
 		c.asked = (leader + 1) % 3
 		c.configure(&ostrakapb.SetBalancingRequest{BytesPerSecond: new(uint64(128 << 10))})
 		dry := reshardChange(2)
@@ -226,27 +232,55 @@ func TestJobOutlivesTheMetaLeaderAndCanBeCancelled(t *testing.T) {
 	})
 }
 
+func TestReplicasAreCopiedWithinTheBandwidth(t *testing.T) {
+	inJobCluster(t, 2, 1, 1, 1, func(c *jobCluster) {
+		c.stops[0]()
+		c.configs[0].Snapshots.LogEntries, c.configs[0].Snapshots.TrailingEntries = 10, 1
+		c.run(0)
+		for range 3 { // the log is kept back to the snapshot before the last
+			c.setKeys(16 << 10) // 1 MiB
+			time.Sleep(2 * time.Second)
+		}
+		add := addNodeChange("n2")
+		add.GetAddNode().KeepShards = true
+		c.complete(add)
+		c.configure(&ostrakapb.SetBalancingRequest{BytesPerSecond: new(uint64(128 << 10))})
+		id := c.change(replicasChange(2)).GetJob().GetId()
+		c.watch(id, func(j *ostrakapb.Job) bool { return j.GetBytesDone() > 0 && j.GetLeftMs() > 2000 })
+		job := c.await(id, ostrakapb.JobState_JOB_STATE_DONE)
+		if took := job.GetFinishedMs() - job.GetStartedMs(); took < 8000 || took > 11_000 {
+			c.t.Errorf("1 MiB at 128 KiB/s took %d ms", took)
+		}
+	})
+}
+
 func TestDeadNodeIsRepairedAndRemovedByForce(t *testing.T) {
-	inJobCluster(t, 4, 4, 2, 10, func(c *jobCluster) {
+	if testing.Short() {
+		t.Skip("runs six nodes")
+	}
+	inJobCluster(t, 6, 6, 2, 10, func(c *jobCluster) {
 		c.configure(&ostrakapb.SetBalancingRequest{RepairAfterMs: new(int64(10_000))})
 		c.kill(3)
-		for len(c.status().GetJobs()) == 0 {
+		for began := time.Now(); len(c.nodes[0].control.State().Jobs) == 0 && time.Since(began) < time.Minute; {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if job := c.await(1, ostrakapb.JobState_JOB_STATE_DONE); job.GetKind() != "repair" {
 			c.t.Errorf("job %v", job)
 		}
-		for _, s := range c.mustBe(4, 2, 3).GetShards() {
+		for _, s := range c.mustBe(6, 2, 3).GetShards() {
 			if slices.ContainsFunc(s.GetReplicas(), func(r *ostrakapb.ReplicaStatus) bool { return r.GetNode() == "n4" }) {
 				c.t.Errorf("still on n4: %v", s)
 			}
+		}
+		if !c.nodes[5].Host().Meta().Status().Voter {
+			c.t.Error("n6 has not taken the vote of n4 in the meta group")
 		}
 		_, err := ostrakapb.NewClusterClient(c.conns[0]).Change(c.ctx, removeNodeChange("n4", false))
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "--force") {
 			c.t.Errorf("without force: %v", err)
 		}
 		c.complete(removeNodeChange("n4", true))
-		c.mustBe(3, 2, 3)
+		c.mustBe(5, 2, 3)
 	})
 }
 
