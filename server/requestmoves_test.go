@@ -198,6 +198,22 @@ func TestRetryAfterAMoveIsNotAppliedTwice(t *testing.T) {
 	})
 }
 
+func TestSessionWithoutAMapOpensAtAnIdleShardAfterAMove(t *testing.T) {
+	withRequestsCluster(t, 2, func(t *testing.T, c *requestsCluster) {
+		key := c.keyIn(1, "counter")
+		c.moveKey(key, 2)
+		kv, h := c.leaderOf(2), &ostrakapb.Header{ClientId: []byte("sixteen bytes id"), Request: 1, OpenSession: true}
+		for range 3 {
+			_, err := kv.Increment(c.ctx, &ostrakapb.IncrementRequest{Header: h, Key: key, Delta: 1})
+			if err == nil {
+				return
+			}
+			h.SessionBorn = status.Convert(err).Details()[0].(*ostrakapb.ErrorDetail).GetShardTimeMs()
+		}
+		t.Error("no session was accepted")
+	})
+}
+
 func TestUncheckedEpochIsCaught(t *testing.T) {
 	passed, out := knownbadtest.Build(t).Run("epoch-unchecked", []string{"TestRetryAfterAMoveIsNotAppliedTwice"})
 	if passed || !strings.Contains(out, "applied twice") {

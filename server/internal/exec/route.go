@@ -3,6 +3,7 @@ package exec
 import (
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
@@ -116,9 +117,10 @@ func (c *Call) checkSession(r *request, to *target) error {
 		return errMoving
 	}
 	// A caller without a map cannot know that its slot has moved. If its session is old enough to have written at the
-	// slot's previous owner, it must open a new one.
+	// slot's previous owner, it must open a new one. The shard is made to refuse it, as one born in the future: that
+	// advances the shard's time, without which an idle shard would offer the same birth again and again.
 	if session := &r.write.Session; r.route.Epoch == 0 && session.Born <= to.slots.ArrivalTime {
-		return &raftfsm.SessionUnknownError{Now: to.replica.SessionTime(), Resent: session.Attempt > 1}
+		session.Born = math.MaxInt64
 	}
 	return nil
 }

@@ -160,6 +160,9 @@ func (r *Replica) Write(ctx context.Context, op *store.Op, session raftfsm.Sessi
 	if r.WriteErr != nil {
 		return store.Result{}, r.WriteErr
 	}
+	if session.Born > Now {
+		return store.Result{}, &raftfsm.SessionUnknownError{Now: Now, Resent: session.Attempt > 1}
+	}
 	r.Sessions, r.Ops = append(r.Sessions, session), append(r.Ops, *op)
 	defer r.History.Publish()
 	return r.Store.Apply(uint16(shard.SlotOf(op.Key)), op), nil
