@@ -62,6 +62,7 @@ func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, erro
 		endpoints: endpoints,
 		budget:    newBudget(cfg.retryRate, cfg.retryBurst, time.Now()),
 		spare:     newSpareCalls(),
+		refresher: refresher{ahead: make(chan *node, 1)},
 	}
 	if c.telemetry, err = newTelemetry(&cfg); err != nil {
 		return nil, err

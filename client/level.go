@@ -113,7 +113,8 @@ func (c *Client) stateOf(id shard.ID, version, index uint64, ageMicros int64) St
 		cluster: c.cluster.id.Load(), shard: id, version: version, slotsEpoch: c.routes.Load().slotsEpoch}
 }
 
-// TokenOf returns the token for a write that reports only the key's new version, such as [Client.Increment].
+// TokenOf returns the token for a write of this client that reports only the key's new version, such as
+// [Client.Increment].
 func (c *Client) TokenOf(key []byte, version uint64) ReadToken {
 	return c.stateOf(c.ShardOf(key), version, 0, 0).Token()
 }

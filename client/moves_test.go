@@ -65,7 +65,7 @@ func TestFencedSlotIsRetriedSoonAndCheaply(t *testing.T) {
 func TestTokenFromTheFutureGoesToTheLeader(t *testing.T) {
 	f := newFakeCluster(t, 3, 1)
 	c := f.client()
-	token := newReadToken(clusterMark("c1"), map[shard.ID]seen{tokenEpoch: {version: 9}, 2: {version: 5}})
+	token := newReadToken(ostrakapb.ClusterMark("c1"), map[shard.ID]seen{tokenEpoch: {version: 9}, 2: {version: 5}})
 	if _, err := c.Get(t.Context(), []byte("k"), Stale(), AtLeast(token), OrFail()); !errors.Is(err, ErrTooOld) {
 		t.Errorf("with OrFail: %v", err)
 	}
@@ -76,4 +76,28 @@ func TestTokenFromTheFutureGoesToTheLeader(t *testing.T) {
 	if len(got) != 1 || got[0].GetLevel() != ostrakapb.ReadLevel_READ_LEVEL_LINEARIZABLE {
 		t.Errorf("the leader was asked %v", got)
 	}
+}
+
+// The move takes long enough for the client to ask all nodes for the map, and one of them never answers.
+func TestSilentNodeDoesNotDelayTheMapOfAMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const fence = 300 * time.Millisecond
+		f := newFakeCluster(t, 2, 1)
+		f.silent["n2:7400"] = true
+		c, began := f.client(), time.Now()
+		time.AfterFunc(fence, func() { f.setMap(2, []shard.NodeID{"n1", "n2"}, 1) })
+		f.node("n1").play(func(_ context.Context, req any) (any, error) {
+			if _, isSet := req.(*ostrakapb.SetRequest); !isSet || c.Map().Epoch() == 2 {
+				return nil, nil
+			}
+			moving := notDone(ostrakapb.Reason_REASON_STALE_EPOCH)
+			if moving.Epoch = 1; time.Since(began) > fence {
+				moving.Epoch = 2
+			}
+			return nil, detailed(moving)
+		})
+		if _, err := c.Set(t.Context(), []byte("k"), nil); err != nil || time.Since(began) > fence+fence/2 {
+			t.Errorf("%v after %s", err, time.Since(began))
+		}
+	})
 }

@@ -76,10 +76,11 @@ func doubt(n *node, shards ...*shardRoute) {
 }
 
 // noteFailure learns what any failed attempt tells: that the node is alive, and whether there is a newer map.
-func (c *Client) noteFailure(rt *routes, sr *shardRoute, n *node, f *failure) {
+func (c *Client) noteFailure(sr *shardRoute, n *node, f *failure) {
 	if f.detail != nil {
 		n.trust()
-		if shard.Epoch(f.detail.GetEpoch()) > rt.m.Epoch() && f.remedy != refreshMap {
+		if shard.Epoch(f.detail.GetEpoch()) > c.Map().Epoch() {
+			c.refresher.noteAhead(n)
 			c.refreshSoon()
 		}
 	}
@@ -90,7 +91,7 @@ func (c *Client) noteFailure(rt *routes, sr *shardRoute, n *node, f *failure) {
 // returns how long to pause before that.
 func (c *Client) redirect(ctx context.Context, h *history, rt *routes, sr *shardRoute, n *node,
 	f *failure) time.Duration {
-	c.noteFailure(rt, sr, n, f)
+	c.noteFailure(sr, n, f)
 	pause := backOff(h.tries())
 	switch f.remedy {
 	case followLeader:

@@ -303,7 +303,7 @@ func (k *call) settle(ctx context.Context, r *request) {
 	}
 	switch s := r.shard; {
 	case f.remedy == giveUp:
-		k.c.noteFailure(k.routes, r.route, r.node, f)
+		k.c.noteFailure(r.route, r.node, f)
 		k.fail(r, f.err)
 	case shed && !r.id.maybeDone:
 		k.fail(r, f.err)

@@ -126,6 +126,8 @@ type refresher struct {
 	running chan struct{}
 	// ended is when a fetch last ended, and failed when one did with an error of some node.
 	ended, failed time.Time
+	// ahead holds a node that is known to have a newer map. The fetch under way, or else the next, asks it at once.
+	ahead chan *node
 	// closed refuses new fetches, so that Close can wait for the last.
 	closed bool
 	wg     sync.WaitGroup
@@ -139,6 +141,15 @@ func (c *Client) refresh(ctx context.Context) {
 		case <-done:
 		case <-ctx.Done():
 		}
+	}
+}
+
+// noteAhead says that a node has a newer map. Without it a caller might join a fetch that has asked this node too early,
+// and now waits for a silent one.
+func (r *refresher) noteAhead(n *node) {
+	select {
+	case r.ahead <- n:
+	default:
 	}
 }
 
@@ -228,8 +239,10 @@ func (c *Client) fetchAny(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel() // nobody waits for the others
+	returned := make(chan struct{})
+	defer close(returned)
 	have, nodes := c.routes.Load(), c.askingOrder()
-	answers := make(chan answer, len(nodes))
+	answers := make(chan answer)
 	next := time.NewTicker(askNextAfter)
 	defer next.Stop()
 	var errs []error
@@ -241,7 +254,10 @@ func (c *Client) fetchAny(ctx context.Context) error {
 			asked++
 			asking.Go(func() {
 				resp, err := c.askMap(ctx, n, have)
-				answers <- answer{n, resp, err}
+				select {
+				case answers <- answer{n, resp, err}:
+				case <-returned:
+				}
 			})
 			next.Reset(askNextAfter)
 		}
@@ -258,6 +274,8 @@ func (c *Client) fetchAny(ctx context.Context) error {
 			if c.routes.Load() != have {
 				return nil
 			}
+		case n := <-c.refresher.ahead:
+			nodes = slices.Insert(nodes, asked, n)
 		case <-next.C:
 		}
 	}

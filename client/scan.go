@@ -281,6 +281,7 @@ func (s *scan) page(ctx context.Context, h *head) (*ostrakapb.ScanResponse, erro
 	p.c, p.demand = s.c, s.demand
 	p.kind = kind{name: "scan", stale: s.options.read.stale(), strict: s.options.read.strict}
 	if err := p.do(ctx, p); err != nil {
+		h.view.close() // its first page may have been rejected
 		return nil, err
 	}
 	return p.response, nil

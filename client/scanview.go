@@ -36,6 +36,7 @@ func (v *scanView) begun() bool { return v != nil && v.stream != nil }
 func (v *scanView) close() {
 	if v.begun() {
 		v.cancel()
+		v.stream = nil
 	}
 }
 
