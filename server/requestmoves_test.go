@@ -263,6 +263,9 @@ func TestClientResolvesWritesInDoubtAfterAMove(t *testing.T) {
 
 // n3 is cut off from its peers but not from clients, so its map and its replicas stay as they were before the moves.
 func TestStaleReadsDoNotTrustAReplicaThatMissedAMove(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a cluster for several virtual seconds")
+	}
 	withRequestsCluster(t, 2, func(t *testing.T, c *requestsCluster) {
 		writer, key := c.connect("writer"), c.keyIn(1, "key")
 		set := func(value string) client.ReadToken {
@@ -295,7 +298,7 @@ func TestStaleReadsDoNotTrustAReplicaThatMissedAMove(t *testing.T) {
 		c.moveKey(key, 2)
 		moved := set("new")
 		read(readers[1], "new", moved)
-		for range 100 { // of two pages each
+		for range 100 { // each replica gets a turn
 			if got := scanKeys(c.ctx, t, writer, client.Prefix(key), client.Stale()); len(got) != 1 {
 				t.Fatalf("a stale scan found %q", got)
 			}
@@ -388,7 +391,7 @@ func TestNoCallFailsWhileSlotsMove(t *testing.T) {
 
 		random, began, moves := rand.New(rand.NewPCG(1, 2)), time.Now(), 0
 		slow := func(done *atomic.Int64) bool { return done.Load() < 3 }
-		for ; !t.Failed() && (moves < 20 || slices.ContainsFunc(rounds, slow)); moves++ {
+		for ; !t.Failed() && (moves < 20 && !testing.Short() || slices.ContainsFunc(rounds, slow)); moves++ {
 			from := random.IntN(3)
 			ranges := c.newestMap().Shards()[from].Ranges
 			if len(ranges) == 0 {
@@ -419,6 +422,9 @@ func (c *requestsCluster) newestMap() (newest *shard.Map) {
 }
 
 func TestLockAndItsQueueSurviveMoves(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a cluster for several virtual seconds")
+	}
 	withRequestsCluster(t, 2, func(t *testing.T, c *requestsCluster) {
 		const ttl = time.Second
 		cl, name := c.connect("app"), c.keyIn(1, "lock")
@@ -469,6 +475,9 @@ func TestLockAndItsQueueSurviveMoves(t *testing.T) {
 
 // A client that knows only n1 keeps working, and keeps its snapshot and its lock, while n2 takes the place of n1.
 func TestClientOutlivesItsOnlyNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a cluster for several virtual seconds")
+	}
 	inJobCluster(t, 2, 1, 1, 1, func(jobs *jobCluster) {
 		t, c := jobs.t, &requestsCluster{jobs.virtualCluster, jobs.ctx}
 		cl := c.connect("app")
