@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // nearCluster has one shard, whose state all nodes know, and a client that caches keys beginning with "n:".
@@ -297,6 +299,22 @@ func TestNearCacheOfKeysThatExpire(t *testing.T) {
 	}
 	if put(time.Hour, 0); at(0) {
 		t.Error("an answer that does not say how old it is was kept")
+	}
+}
+
+// A slot may have left its shard, been written by this client elsewhere, and returned, before the watch has a marker.
+func TestNearCacheAnswersNothingOnceTheMapIsAhead(t *testing.T) {
+	f, c := nearCluster(t)
+	warm(t, f, c, "n:k")
+	f.adjust(func() {
+		shards := slices.Clone(f.m.Shards())
+		shards[0].SlotsEpoch, shards[0].SlotsVersion = f.m.Epoch()+1, f.version+1
+		f.m, _ = shard.NewMap(f.m.Epoch()+1, f.m.Nodes(), shards)
+	})
+	c.refresh(t.Context())
+	before := asked(f)
+	if _, err := c.Get(t.Context(), []byte("n:k"), Stale()); err != nil || asked(f) == before {
+		t.Errorf("no node was asked; error: %v", err)
 	}
 }
 
