@@ -55,7 +55,7 @@ test-once: ## check exactly-once writes under faults: INCREMENTS (2000000)
 
 FROM ?= HEAD~1
 test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
-	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade$$' -v -count 1
+	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade' -v -count 1
 
 # Long tests that add nothing under the race detector:
 # the store's have one goroutine, and shorter tests run the same recoveries.

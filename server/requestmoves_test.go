@@ -214,10 +214,15 @@ func TestSessionWithoutAMapOpensAtAnIdleShardAfterAMove(t *testing.T) {
 	})
 }
 
-func TestUncheckedEpochIsCaught(t *testing.T) {
-	passed, out := knownbadtest.Build(t).Run("epoch-unchecked", []string{"TestRetryAfterAMoveIsNotAppliedTwice"})
-	if passed || !strings.Contains(out, "applied twice") {
-		t.Errorf("not caught:\n%s", out)
+func TestKnownBadMovesAreCaught(t *testing.T) {
+	binary := knownbadtest.Build(t)
+	for _, bad := range []struct{ name, test, symptom string }{
+		{"epoch-unchecked", "TestRetryAfterAMoveIsNotAppliedTwice", "applied twice"},
+		{"no-marker", "TestWatchesResumeFromEveryPositionAcrossMoves", "the watch is not whole"},
+	} {
+		if passed, out := binary.Run(bad.name, []string{bad.test}); passed || !strings.Contains(out, bad.symptom) {
+			t.Errorf("%s is not caught:\n%s", bad.name, out)
+		}
 	}
 }
 
