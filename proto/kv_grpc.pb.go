@@ -60,8 +60,7 @@ type KVClient interface {
 	Expire(ctx context.Context, in *ExpireRequest, opts ...grpc.CallOption) (*ExpireResponse, error)
 	Persist(ctx context.Context, in *PersistRequest, opts ...grpc.CallOption) (*PersistResponse, error)
 	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*TouchResponse, error)
-	// Batch runs independent operations on keys of shards that this node leads. Each has its own result. It is not
-	// atomic.
+	// Batch runs independent operations on any keys. Each has its own result. It is not atomic.
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (*BatchResponse, error)
 	// Atomic runs several operations on keys of one slot: all of them, or none. Needs format level 3.
 	Atomic(ctx context.Context, in *AtomicRequest, opts ...grpc.CallOption) (*AtomicResponse, error)
@@ -69,12 +68,12 @@ type KVClient interface {
 	// fastest way to use a node. Calls are independent, and are answered in any order. A node that is shutting down
 	// sets draining, and keeps answering until the client closes its side.
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error)
-	// Scan returns one page of one shard's keys, in order. The client merges the shards.
+	// Scan returns one page of the keys of one shard, or of the whole cluster, in order.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
 	// ScanView scans a snapshot of one shard. The first request gives the range and the read level. Every request,
 	// including the first, asks for one page of at most its limit. The stream ends after the page without more. If
 	// the node has to drop the snapshot, the stream ends with REASON_VIEW_LOST; the pages returned until then are
-	// valid.
+	// valid. Without a shard, it merges one snapshot of each shard.
 	ScanView(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ScanRequest, ScanResponse], error)
 	// Position returns the current position in a shard's changes, as a linearizable read. Use it to start a watch
 	// from now.
@@ -82,6 +81,9 @@ type KVClient interface {
 	// Watch carries any number of watches of one shard over one stream. Any replica serves it. If the replica cannot
 	// continue, the stream ends with an error, and the client resumes each watch on another replica from its last
 	// position. Writes never wait for watches: one that falls too far behind ends with REASON_COMPACTED.
+	//
+	// Without a shard, the watches cover the whole cluster, and the node follows leaders and moved slots. A watch's first
+	// WatchChanges has only a token, and means that it has started. The caller may close its side and keep receiving.
 	Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error)
 }
 
@@ -294,8 +296,7 @@ type KVServer interface {
 	Expire(context.Context, *ExpireRequest) (*ExpireResponse, error)
 	Persist(context.Context, *PersistRequest) (*PersistResponse, error)
 	Touch(context.Context, *TouchRequest) (*TouchResponse, error)
-	// Batch runs independent operations on keys of shards that this node leads. Each has its own result. It is not
-	// atomic.
+	// Batch runs independent operations on any keys. Each has its own result. It is not atomic.
 	Batch(context.Context, *BatchRequest) (*BatchResponse, error)
 	// Atomic runs several operations on keys of one slot: all of them, or none. Needs format level 3.
 	Atomic(context.Context, *AtomicRequest) (*AtomicResponse, error)
@@ -303,12 +304,12 @@ type KVServer interface {
 	// fastest way to use a node. Calls are independent, and are answered in any order. A node that is shutting down
 	// sets draining, and keeps answering until the client closes its side.
 	Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error
-	// Scan returns one page of one shard's keys, in order. The client merges the shards.
+	// Scan returns one page of the keys of one shard, or of the whole cluster, in order.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
 	// ScanView scans a snapshot of one shard. The first request gives the range and the read level. Every request,
 	// including the first, asks for one page of at most its limit. The stream ends after the page without more. If
 	// the node has to drop the snapshot, the stream ends with REASON_VIEW_LOST; the pages returned until then are
-	// valid.
+	// valid. Without a shard, it merges one snapshot of each shard.
 	ScanView(grpc.BidiStreamingServer[ScanRequest, ScanResponse]) error
 	// Position returns the current position in a shard's changes, as a linearizable read. Use it to start a watch
 	// from now.
@@ -316,6 +317,9 @@ type KVServer interface {
 	// Watch carries any number of watches of one shard over one stream. Any replica serves it. If the replica cannot
 	// continue, the stream ends with an error, and the client resumes each watch on another replica from its last
 	// position. Writes never wait for watches: one that falls too far behind ends with REASON_COMPACTED.
+	//
+	// Without a shard, the watches cover the whole cluster, and the node follows leaders and moved slots. A watch's first
+	// WatchChanges has only a token, and means that it has started. The caller may close its side and keep receiving.
 	Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error
 	mustEmbedUnimplementedKVServer()
 }

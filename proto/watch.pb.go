@@ -271,7 +271,7 @@ func (x *PositionResponse) GetToken() string {
 
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The shard of all watches on the stream. Only the first message gives it.
+	// The shard of all watches on the stream. Only the first message gives it. 0: the whole cluster.
 	Shard  uint32         `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Create []*WatchCreate `protobuf:"bytes,2,rep,name=create,proto3" json:"create,omitempty"`
 	// Watches to cancel. Changes that are already in flight may still arrive.
@@ -362,7 +362,7 @@ type WatchCreate struct {
 	Behind *Position `protobuf:"bytes,4,opt,name=behind,proto3" json:"behind,omitempty"`
 	// Include the previous value in each change.
 	Previous bool `protobuf:"varint,5,opt,name=previous,proto3" json:"previous,omitempty"`
-	// Initial credit in bytes; see WatchCredit. Must not be negative.
+	// Initial credit in bytes; see WatchCredit. Must not be negative. For a watch of the whole cluster, 0 means no limit.
 	Credit int64 `protobuf:"varint,6,opt,name=credit,proto3" json:"credit,omitempty"`
 	// Leave out the new values. Older builds send them anyway.
 	WithoutValues bool `protobuf:"varint,80,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
