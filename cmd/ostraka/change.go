@@ -180,11 +180,9 @@ func (a *app) change(ctx context.Context, f *jobFlags, change client.ClusterChan
 	case len(out.Plan.Steps) == 0:
 		return a.print("nothing to do")
 	}
-	p := out.Plan
 	a.say("dry run: nothing was changed")
-	return a.print(fmt.Sprintf("%s\nin all: %s to move, %s to add or remove, about %s to copy; %s afterwards",
-		strings.Join(p.Steps, "\n"), counted(p.Slots, "slot"), counted(p.Replicas, "replica"), readableBytes(p.Bytes),
-		counted(p.Shards, "shard")))
+	return a.print(fmt.Sprintf("%s\nin all: about %s to copy; %s afterwards", strings.Join(out.Plan.Steps, "\n"),
+		readableBytes(out.Plan.Bytes), counted(out.Plan.Shards, "shard")))
 }
 
 // hintRepeat replaces the advice for a write of unknown outcome, which is about keys.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -54,12 +55,13 @@ const (
 	defaultEndpoint = "127.0.0.1:7400"
 )
 
-// flags adds the flags that every client command takes. timeoutOf says what --timeout bounds.
+// flags adds the flags that every client command takes. timeoutOf says what --timeout bounds. Its default is
+// c.timeout, if that is set.
 func (c *connection) flags(cmd *cobra.Command, timeoutOf string) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&c.endpoints, flagEndpoints, []string{defaultEndpoint},
 		"comma-separated `addresses` of nodes; any one is enough")
-	flags.DurationVar(&c.timeout, flagTimeout, client.DefaultTimeout, "how long to wait for "+timeoutOf)
+	flags.DurationVar(&c.timeout, flagTimeout, cmp.Or(c.timeout, client.DefaultTimeout), "how long to wait for "+timeoutOf)
 	settings(flags, flagEndpoints, flagTimeout)
 }
 

@@ -24,9 +24,13 @@ type jobFlags struct {
 	timeoutTyped bool
 }
 
+// jobTimeout is the default --timeout of these commands. It outlasts an attempt that a hung meta leader swallows.
+const jobTimeout = 15 * time.Second
+
 func addJobFlags(cmd *cobra.Command) *jobFlags {
 	f := new(jobFlags)
-	f.flags(cmd, "the cluster to accept the command; if given here, also for the job")
+	f.timeout = jobTimeout
+	f.flags(cmd, "the cluster to accept the command; if given on the command line, also for the job")
 	cmd.Flags().BoolVar(&f.noWait, "no-wait", false, "return as soon as the cluster has accepted the command")
 	addJSON(cmd, &f.json)
 	// PreRun comes before the settings are applied.

@@ -60,7 +60,7 @@ func TestScalingCommands(t *testing.T) {
 	run("cluster can-stop n1", 4, "meta group: 1 of 2 voters would be left")
 	run("cluster can-stop n9", 2, `no node "n9"`)
 	run("cluster set replicas 3", 1, "refused")
-	run("cluster reshard --shards 2 --dry-run", 0, "8192 slots to move")
+	run("cluster reshard --shards 2 --dry-run", 0, "2 shards afterwards")
 	run("cluster reshard --shards 2", 0, "done: reshard")
 	run("cluster reshard --shards 2 --json", 0, `"job":null`)
 
