@@ -104,6 +104,16 @@ func TestAddNodeAddsShardsUntilZonesLetItHoldOne(t *testing.T) {
 	}
 }
 
+func TestNodeInANewZoneLeavesNoOtherEmpty(t *testing.T) {
+	w := newWorld(t, 1, 3, 1, 1, 3)
+	node := testNode(4, 1)
+	node.Zone = "east"
+	w.run(addNodeRequest(node))
+	if replicas, _ := w.spread(); replicas[0] == 0 {
+		t.Errorf("shards %+v", w.state.Map.Shards())
+	}
+}
+
 func TestLaptopBecomesAClusterAndBack(t *testing.T) {
 	w := newWorld(t, 1, 1, 1, 1, 1)
 	w.refuses(replicasRequest(3), "3 nodes", "add-node")

@@ -85,22 +85,31 @@ func (p *planner) chooseShards(n int) (ids []shard.ID) {
 	return ids
 }
 
-// needsShards reports whether a job adds a node that would hold nothing with the shards that there are.
+// needsShards reports whether a job adds a node for which there are too few shards.
 func (p *planner) needsShards(c raftfsm.Change) bool {
 	if c.KeepShards || !p.up(c.Node) {
 		return false
 	}
 	p.aim(p.countedShards())
-	return !p.target.uses(c.Node) && len(p.target.counted) < ShardsMax
+	return p.leavesOut(c.Node) && len(p.target.counted) < ShardsMax
+}
+
+// leavesOut reports whether the target gives a new node nothing, or takes another node's last replica. It does the
+// latter for a node in a new zone.
+func (p *planner) leavesOut(added shard.NodeID) bool {
+	emptied := func(node shard.NodeID) bool {
+		return slices.ContainsFunc(p.pool, func(n shard.Node) bool { return n.ID == node }) && !p.target.uses(node)
+	}
+	return !p.target.uses(added) || p.anyReplicaOn(emptied)
 }
 
 // shardsFor returns the number of shards with which all nodes hold equally many replicas, or the next higher one with
-// which zones let a new node hold any.
+// which zones leave no node out.
 func (p *planner) shardsFor(node shard.NodeID) int {
 	before := p.target
 	defer func() { p.target = before }()
 	for n := max(shard.EvenShards(len(p.pool), p.replicas), len(before.counted)+1); n < ShardsMax; n++ {
-		if p.aim(p.chooseShards(n)); p.target.uses(node) {
+		if p.aim(p.chooseShards(n)); !p.leavesOut(node) {
 			return n
 		}
 	}
