@@ -93,7 +93,7 @@ func (n *Node) logBudget(b connlimit.Budget) {
 // usesReserve reports whether a method is served even when clients have taken all their connections: what peers,
 // operators and probes call. Clients call Admin.Map when they connect, and so learn at once that the node is full.
 func usesReserve(method string) bool {
-	return isOf(method, &ostrakapb.Raft_ServiceDesc) || isOf(method, &ostrakapb.Members_ServiceDesc) ||
+	return fromNode(method) || isOf(method, &ostrakapb.Moves_ServiceDesc) ||
 		isOf(method, &ostrakapb.Cluster_ServiceDesc) ||
 		isOf(method, &ostrakapb.Admin_ServiceDesc) && method != ostrakapb.Admin_Map_FullMethodName ||
 		method == grpc_health_v1.Health_Check_FullMethodName
