@@ -58,7 +58,8 @@ func (c *testCluster) hosts() (hosts []*raftfsm.Host) {
 }
 
 // update changes the state on the meta leader, and returns the result. change must be idempotent.
-func (c *testCluster) update(change func(*raftfsm.ClusterState) (*raftfsm.ClusterState, error)) (s *raftfsm.ClusterState) {
+func (c *testCluster) update(change func(*raftfsm.ClusterState) (*raftfsm.ClusterState, error),
+) (s *raftfsm.ClusterState) {
 	c.t.Helper()
 	soon(c.t, "the state is changed", func() bool {
 		return slices.ContainsFunc(c.hosts(), func(h *raftfsm.Host) bool {
@@ -83,7 +84,7 @@ func (c *testCluster) state() *raftfsm.ClusterState {
 }
 
 // editMap changes copies of the map's nodes and shards. fresh gives out replica IDs.
-func (c *testCluster) editMap(edit func(nodes []shard.Node, shards []shard.Shard, fresh func() shard.ReplicaID) []shard.Shard) {
+func (c *testCluster) editMap(edit func(_ []shard.Node, _ []shard.Shard, fresh func() shard.ReplicaID) []shard.Shard) {
 	c.t.Helper()
 	c.update(func(s *raftfsm.ClusterState) (_ *raftfsm.ClusterState, err error) {
 		next, nodes, shards := *s, slices.Clone(s.Map.Nodes()), slices.Clone(s.Map.Shards())
@@ -137,7 +138,8 @@ func (c *testCluster) dropReplicas(id shard.ID, from ...shard.NodeID) {
 	c.editMap(func(_ []shard.Node, shards []shard.Shard, _ func() shard.ReplicaID) []shard.Shard {
 		for i := range shards {
 			if s := &shards[i]; s.ID == id {
-				s.Replicas = slices.DeleteFunc(s.Replicas, func(r shard.Replica) bool { return slices.Contains(from, r.Node) })
+				s.Replicas = slices.DeleteFunc(s.Replicas,
+					func(r shard.Replica) bool { return slices.Contains(from, r.Node) })
 				if len(s.Replicas) > 0 && slices.Contains(from, s.Preferred) {
 					s.Preferred = s.Replicas[0].Node
 				}
@@ -227,7 +229,8 @@ func (c *testCluster) tryIncrement() bool {
 		if !ok {
 			continue
 		}
-		switch _, err := g.Write(ctx, &store.Op{Kind: store.OpIncrement, Key: counterKey, Delta: 1}, raftfsm.Session{}); {
+		op := &store.Op{Kind: store.OpIncrement, Key: counterKey, Delta: 1}
+		switch _, err := g.Write(ctx, op, raftfsm.Session{}); {
 		case err == nil:
 			c.acknowledged++
 			return true

@@ -218,7 +218,7 @@ func TestNodeReturnsAmongStrangers(t *testing.T) {
 			n.stop()
 		}
 		away.start()
-		soon(t, "it knows the new nodes, and is ready", func() bool { return away.node.book.isMember("n7") && away.ready() })
+		soon(t, "it is ready, among the new nodes", func() bool { return away.node.book.isMember("n7") && away.ready() })
 	})
 }
 

@@ -18,8 +18,8 @@ import (
 // seeds are the addresses that the node was given to find its cluster.
 func (n *Node) seeds() []string { return slices.Concat(n.cfg.Peers, n.cfg.Join) }
 
-// seekCluster is what a blank node does to become a member. If a cluster knows it, a greeting is enough: the meta leader
-// then admits it (rejoin.go). Otherwise it asks to be added, if it was started with Join.
+// seekCluster is what a blank node does to become a member. If a cluster knows it, a greeting is enough: the meta
+// leader then admits it (rejoin.go). Otherwise it asks to be added, if it was started with Join.
 func (n *Node) seekCluster() {
 	if known := n.greetCluster(); known || len(n.cfg.Join) == 0 {
 		return
@@ -34,7 +34,7 @@ func (n *Node) seekCluster() {
 			n.cfg.Logger.Info("the cluster is adding this node", "asked", address)
 			return
 		}
-		failures = errors.Join(failures, fmt.Errorf("%s: %s", address, status.Convert(err).Message()))
+		failures = errors.Join(failures, fmt.Errorf("the node at %s: %s", address, status.Convert(err).Message()))
 	}
 	if failures != nil && n.ctx.Err() == nil && n.ClusterID() == "" {
 		n.joinLog.Do(func() { n.cfg.Logger.Warn("cannot join the cluster yet; retrying", "error", failures) })

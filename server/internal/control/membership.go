@@ -39,8 +39,7 @@ type membership struct {
 	plannedLevel uint32
 	storage      *storage.Node
 	host         *raftfsm.Host
-	// newest is the newest cluster state seen here, or nil. It comes from peers while the node's own meta replica is
-	// missing or behind.
+	// newest is the newest cluster state seen here, or nil: see state.go.
 	newest atomic.Pointer[raftfsm.ClusterState]
 	// size was last given to OnResize; nil: none was. Only join, and then keepReplicas, use it.
 	size *nodeSize

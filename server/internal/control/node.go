@@ -8,8 +8,8 @@
 //
 // A blank node belongs to no cluster. An adopting node has the bootstrap plan and its replicas' first configurations on
 // disk; it runs no Raft, even after a restart, so an interrupted bootstrap can be repeated. Membership is durable
-// before the first replica starts. From then on no replica of the node is bootstrapped again: one that lost its data
-// must not vote under its old ID.
+// before the first replica starts. From then on only the founder of a new shard is bootstrapped, and once: a replica
+// that lost its data must not vote under its old ID.
 //
 // A Node has up to five goroutines, which Close joins: keepBook saves addresses, discover finds peers, formCluster
 // bootstraps without a command, followMeta reports readiness, and keepReplicas starts and wipes replicas.

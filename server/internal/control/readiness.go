@@ -105,8 +105,8 @@ func (n *Node) serving(part *membership, state *raftfsm.ClusterState) []*raftfsm
 // whole reports whether this node's replicas are undamaged and voting. A group that lacks one can't lose another, so a
 // rolling restart has to wait until it is replaced. A replica that is added to a group is not lacking.
 //
-// The meta replica needs a vote only in a cluster that has room for it, and only until the node was first ready with it:
-// one that is promoted later, in place of a node that left, is an addition too.
+// The meta replica needs a vote only in a cluster that has room for it, and only until the node was first ready with
+// it: one that is promoted later, in place of a node that left, is an addition too.
 func (n *Node) whole(part *membership, state *raftfsm.ClusterState, readyMeta shard.ReplicaID) bool {
 	holdings := n.holdings(part)
 	for _, group := range state.GroupsOn(n.NodeID()) {

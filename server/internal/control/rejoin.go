@@ -132,7 +132,7 @@ func (b *blankNodes) take() map[shard.NodeID]string {
 	return met
 }
 
-// readmitAll readmits every node that was found without its data, if this one leads the meta group.
+// readmitAll admits every member that was found blank, if this one leads the meta group.
 func (n *Node) readmitAll(part *membership) {
 	met := n.blanks.take()
 	meta := part.host.Meta()

@@ -8,7 +8,7 @@ import (
 )
 
 // Peers refuse a removed node like any stranger, and its replicas are in no group, so it can do no harm even before it
-// knows. It learns of its removal from the cluster's state, which peers still give it, or from the answer to a greeting.
+// knows. It learns that from the cluster's state, which peers still give it, or from the answer to a greeting.
 
 // wasRemoved reports whether the sender of a handshake was removed from this node's cluster.
 func (n *Node) wasRemoved(from *ostrakapb.Handshake) bool {
@@ -20,8 +20,8 @@ func (n *Node) wasRemoved(from *ostrakapb.Handshake) bool {
 	return state != nil && state.WasRemoved(shard.NodeID(from.GetNodeId()), from.GetIncarnation())
 }
 
-// leaveService takes this node out of service for good, once it has learnt of its removal. A node that was drained
-// holds no data by then. One that was removed by force keeps what it had, for its operator to delete.
+// leaveService takes this node out of service for good, once it has learnt of its removal. It wipes nothing: after a
+// removal by force its data may still be wanted.
 func (n *Node) leaveService() {
 	n.adoption.Lock()
 	defer n.adoption.Unlock()

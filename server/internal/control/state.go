@@ -90,7 +90,8 @@ func (n *Node) askState(part *membership) {
 
 // meetStranger notes a node of this cluster that the address book does not know, for askState.
 func (n *Node) meetStranger(from *ostrakapb.Handshake) {
-	if !n.book.isMember(shard.NodeID(from.GetNodeId())) && identity.CheckReachable("address", from.GetAddress()) == nil {
+	known := n.book.isMember(shard.NodeID(from.GetNodeId()))
+	if !known && identity.CheckReachable("address", from.GetAddress()) == nil {
 		n.stranger.Store(from)
 	}
 }
@@ -110,7 +111,8 @@ func (n *Node) learnFrom(part *membership, conn *grpc.ClientConn, id shard.NodeI
 }
 
 // clusterStateOf asks another node for the cluster's state; nil: it knows nothing newer.
-func (n *Node) clusterStateOf(conn *grpc.ClientConn, id shard.NodeID, known shard.Epoch) (*raftfsm.ClusterState, error) {
+func (n *Node) clusterStateOf(conn *grpc.ClientConn, id shard.NodeID,
+	known shard.Epoch) (*raftfsm.ClusterState, error) {
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
 	defer cancel()
 	answer, err := ostrakapb.NewMembersClient(conn).ClusterState(ctx,

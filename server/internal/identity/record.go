@@ -69,10 +69,10 @@ type Record struct {
 	ClusterID      string `json:"cluster_id,omitempty"`
 	// PlanJSON is the bootstrap plan as adopted, a BootstrapPlan in protobuf's JSON form. Set unless blank.
 	PlanJSON json.RawMessage `json:"plan,omitempty"`
-	// EncodedState is the newest cluster state that the node has acted on, from format level 4 on. It overrides the plan.
+	// EncodedState is the newest cluster state that the node has acted on, from format level 4 on.
 	EncodedState []byte `json:"state,omitempty"`
-	// Replicas are the replicas that the node holds, by group, where they are not those of the plan any more. ID 0 means
-	// that the plan's replica was dropped.
+	// Replicas are the replicas that the node holds, by group, where they are not those of the plan any more.
+	// ID 0 means that the plan's replica was dropped.
 	Replicas map[shard.ID]Replica `json:"replicas,omitempty"`
 	// Book is where the cluster's nodes were last known to listen.
 	Book map[shard.NodeID]Location `json:"addresses,omitempty"`
