@@ -166,8 +166,8 @@ func (k *call) fetchMapOfToken(ctx context.Context) {
 
 // of is what is demanded of one shard. stale: the read may go to any replica.
 //
-// The token may name the shards that had a key earlier. A replica that has reached its shard's SlotsVersion has all that
-// those ever showed of the key, so a stale read demands that too.
+// The token may name the shards that had a key earlier. A replica that has reached its shard's SlotsVersion has all
+// that those ever showed of the key, so a stale read demands that too.
 func (d *demand) of(rt *routes, id shard.ID, stale bool) (s seen, maxAgeMicros int64) {
 	if d == nil {
 		return seen{}, 0

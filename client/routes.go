@@ -144,8 +144,8 @@ func (c *Client) refresh(ctx context.Context) {
 	}
 }
 
-// noteAhead says that a node has a newer map. Without it a caller might join a fetch that has asked this node too early,
-// and now waits for a silent one.
+// noteAhead says that a node has a newer map. Without it a caller might join a fetch that has asked this node too
+// early, and now waits for a silent one.
 func (r *refresher) noteAhead(n *node) {
 	select {
 	case r.ahead <- n:

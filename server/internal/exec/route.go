@@ -20,7 +20,7 @@ import (
 type Route struct {
 	// Epoch is that of the caller's map; 0 if it has none.
 	Epoch shard.Epoch
-	// Shard is the shard that the caller means; 0 if it does not say. The request goes there whatever the node's map says.
+	// Shard is the shard that the caller means; 0 if it does not say. It overrides the node's map.
 	Shard shard.ID
 }
 
@@ -88,7 +88,7 @@ func (c *Call) noReplica(id shard.ID) error {
 
 // checkRoute refuses a request if its caller may mean another shard, or this shard with other slots.
 func (c *Call) checkRoute(r *request, to *target) error {
-	// The replica's last move counts too, for the node's map may not have it yet. A slot may even have left and returned.
+	// The replica's last move counts too, for the node's map may lack it. A slot may even have left and returned.
 	if epoch, need := r.route.Epoch, max(to.slotsEpoch, to.slots.Move); epoch != 0 && epoch < need {
 		return fmt.Errorf("%w: the request has epoch %d, but slots have moved since; fetch the map",
 			shard.ErrStaleEpoch, epoch)
