@@ -1,6 +1,7 @@
 package sweep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,18 +22,21 @@ const (
 	settleRest = 5 * time.Second
 )
 
-// cost is what nodes have sent since their start, and what memory they hold.
+// cost is what a node has sent and used since its start, and what it holds.
 type cost struct {
 	frames    float64 // messages on the streams between nodes
 	envelopes float64 // raft's messages inside them
+	cpu       time.Duration
 	memory    float64 // resident bytes
+	files     float64 // open files and connections
 }
 
-// idleCosts prints what the nodes of an idle cluster use, on average.
+// idleCosts prints what the nodes of an idle cluster use: on average, and the one that sends most.
 func idleCosts(ctx context.Context, opts options) error {
-	fmt.Printf("idle for %s, averages of three nodes\n\n", opts.idle)
-	fmt.Println("| shards | % of a core | frames/s sent | raft messages/s sent | MiB resident | elections, of all nodes |")
-	fmt.Println("| --- | --- | --- | --- | --- | --- |")
+	fmt.Printf("idle for %s, %d nodes: their average, and the one that sends most\n\n", opts.idle, opts.nodes)
+	fmt.Println("| shards | node | % of a core | frames/s sent | raft messages/s sent | MiB resident | open files " +
+		"| elections, of all nodes |")
+	fmt.Println("| --- | --- | --- | --- | --- | --- | --- | --- |")
 	for _, s := range opts.subjects() {
 		log.Print(opts.name(s))
 		err := withCluster(ctx, opts, s, func(c *local.Cluster) error {
@@ -41,22 +45,7 @@ func idleCosts(ctx context.Context, opts options) error {
 				return err
 			}
 			profiled := profile(ctx, opts, c, "idle-"+fileName(s), opts.idle)
-			before, err := costs(ctx, c)
-			if err != nil {
-				return err
-			}
-			began, err := nodesTime(c) // asking for metrics is not idle
-			if err != nil {
-				return err
-			}
-			if err := rest(ctx, opts.idle); err != nil {
-				return err
-			}
-			ended, err := nodesTime(c)
-			if err != nil {
-				return err
-			}
-			after, err := costs(ctx, c)
+			nodes, err := costsOver(ctx, c, opts.idle)
 			if err := errors.Join(err, profiled()); err != nil {
 				return err
 			}
@@ -64,9 +53,19 @@ func idleCosts(ctx context.Context, opts options) error {
 			if err != nil {
 				return err
 			}
-			n, seconds := float64(len(c.Nodes())), opts.idle.Seconds()
-			fmt.Printf("| %s | %.1f | %.0f | %.0f | %.0f | %d |\n", strings.Replace(opts.name(s), " shards", "", 1), 100*(ended-began).Seconds()/n/seconds,
-				(after.frames-before.frames)/n/seconds, (after.envelopes-before.envelopes)/n/seconds, after.memory/n/(1<<20), termsAfter-termsBefore)
+			row := func(name string, nodes ...cost) {
+				var sum cost
+				for _, n := range nodes {
+					sum = cost{sum.frames + n.frames, sum.envelopes + n.envelopes, sum.cpu + n.cpu, sum.memory + n.memory,
+						sum.files + n.files}
+				}
+				n, seconds := float64(len(nodes)), opts.idle.Seconds()
+				fmt.Printf("| %s | %s | %.2f | %.1f | %.1f | %.0f | %.0f | %d |\n",
+					strings.Replace(opts.name(s), " shards", "", 1), name, 100*sum.cpu.Seconds()/n/seconds,
+					sum.frames/n/seconds, sum.envelopes/n/seconds, sum.memory/n/(1<<20), sum.files/n, termsAfter-termsBefore)
+			}
+			row("average", nodes...)
+			row("busiest", slices.MaxFunc(nodes, func(a, b cost) int { return cmp.Compare(a.frames, b.frames) }))
 			return nil
 		})
 		if err != nil {
@@ -74,6 +73,19 @@ func idleCosts(ctx context.Context, opts options) error {
 		}
 	}
 	return nil
+}
+
+// costsOver waits, and returns what each node has sent and used meanwhile, and holds in the end.
+func costsOver(ctx context.Context, c *local.Cluster, d time.Duration) ([]cost, error) {
+	before, after := make([]cost, len(c.Nodes())), make([]cost, len(c.Nodes()))
+	// Asking for metrics is not idle, so the CPU time is read inside.
+	err := errors.Join(readMetrics(ctx, c, before), readCPU(c, before), rest(ctx, d), readCPU(c, after),
+		readMetrics(ctx, c, after))
+	for i, b := range before {
+		a := &after[i]
+		a.frames, a.envelopes, a.cpu = a.frames-b.frames, a.envelopes-b.envelopes, a.cpu-b.cpu
+	}
+	return after, err
 }
 
 // settle waits until the cluster is idle, and returns the sum of the shards' terms.
@@ -114,25 +126,34 @@ func rest(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// costs adds up all nodes.
-func costs(ctx context.Context, c *local.Cluster) (cost, error) {
-	var sum cost
-	for _, p := range c.Nodes() {
+func readMetrics(ctx context.Context, c *local.Cluster, into []cost) error {
+	for i, p := range c.Nodes() {
 		err := p.Metrics(ctx, func(name, labels string, value float64) {
 			switch {
 			case name == "ostraka_peer_frames_total" && strings.Contains(labels, `"sent"`):
-				sum.frames += value
+				into[i].frames += value
 			case name == "ostraka_peer_envelopes_total" && strings.Contains(labels, `"sent"`):
-				sum.envelopes += value
+				into[i].envelopes += value
 			case name == "process_resident_memory_bytes":
-				sum.memory += value
+				into[i].memory = value
+			case name == "process_open_fds":
+				into[i].files = value
 			}
 		})
 		if err != nil {
-			return cost{}, err
+			return err
 		}
 	}
-	return sum, nil
+	return nil
+}
+
+func readCPU(c *local.Cluster, into []cost) (err error) {
+	for i, p := range c.Nodes() {
+		if into[i].cpu, err = proc.CPUTime(p.Pid()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // nodesTime is the processor time that all nodes have used.

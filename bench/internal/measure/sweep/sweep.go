@@ -42,6 +42,7 @@ type options struct {
 	// ownClient: each build is driven by its own `ostraka bench`, not by the client that is part of this program.
 	ownClient bool
 	idle      time.Duration
+	nodes     int
 	kills     int
 	watchers  int
 	profiles  string // a folder; empty: none are taken
@@ -91,6 +92,7 @@ func Run(ctx context.Context, args []string) error {
 	kinds := flag.String("loads", "writes,reads",
 		"kinds of load: writes, reads (linearizable), stale, lease (needs OSTRAKA_LEASE_READS=true)")
 	flag.Func("callers", "`numbers` of concurrent callers (default 64,256)", numbers(&opts.callers))
+	flag.IntVar(&opts.nodes, "nodes", 3, "nodes of each cluster")
 	flag.IntVar(&opts.batch, "batch", 1, "keys per call")
 	flag.IntVar(&opts.rounds, "rounds", 3, "number of rounds; medians are printed")
 	flag.DurationVar(&opts.duration, "duration", 5*time.Second, "length of one measurement")
@@ -246,5 +248,6 @@ func withCluster(ctx context.Context, opts options, s subject, use func(*local.C
 	if opts.profiles != "" {
 		args = append(args, "--pprof")
 	}
-	return local.With(ctx, local.Options{Binary: s.binary, Shards: s.shards, HTTP: true, ServerArgs: args}, use)
+	return local.With(ctx,
+		local.Options{Binary: s.binary, Nodes: opts.nodes, Shards: s.shards, HTTP: true, ServerArgs: args}, use)
 }
