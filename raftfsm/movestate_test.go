@@ -64,7 +64,8 @@ func (s *scriptedShard) moveTo(to *scriptedShard, id shard.Epoch, abort bool) {
 	defer export.Close()
 	send := func() {
 		if err := export.Next(math.MaxInt, func(_ uint16, item store.Item) {
-			step(to, shardstate.Step{Kind: shardstate.StepChunk, Number: to.Move().Chunks, Items: shardstate.AppendItem(nil, &item)})
+			items := shardstate.AppendItem(nil, &item)
+			step(to, shardstate.Step{Kind: shardstate.StepChunk, Number: to.Move().Chunks, Items: items})
 		}); err != nil {
 			s.t.Fatal(err)
 		}
@@ -178,7 +179,8 @@ func TestRecoveryFindsTheNewestCopy(t *testing.T) {
 	for _, a := range copies {
 		for _, b := range copies {
 			if a.shard != b.shard && (a.Newer(b.Holdings) == b.Newer(a.Holdings) || a.Newer(b.Holdings) && a.keys < b.keys) {
-				t.Fatalf("%+v with %d keys, newer: %v, than %+v with %d", a.Holdings, a.keys, a.Newer(b.Holdings), b.Holdings, b.keys)
+				t.Fatalf("%+v with %d keys, newer: %v, than %+v with %d",
+					a.Holdings, a.keys, a.Newer(b.Holdings), b.Holdings, b.keys)
 			}
 		}
 	}

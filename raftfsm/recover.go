@@ -107,7 +107,8 @@ type Holdings = shardstate.Holdings
 // into memory, and changes nothing.
 func ReadHoldings(node *storage.Node, group shard.ID, id shard.ReplicaID) (*Holdings, error) {
 	machine := offlineMachine(group, id)
-	if err := withStores(node, group, id, func(stores *storage.Replica) error { return replay(stores, machine) }); err != nil {
+	err := withStores(node, group, id, func(stores *storage.Replica) error { return replay(stores, machine) })
+	if err != nil {
 		return nil, err
 	}
 	return machine.Holdings(), nil
@@ -162,7 +163,8 @@ func RecoverShard(node *storage.Node, group shard.ID, self Member, logger *slog.
 // RecoverMovedShard is RecoverShard in a cluster where slots have moved. The replica then serves exactly the slots that
 // the recovered map describes, at its SlotsVersion, and takes part in no move.
 func RecoverMovedShard(node *storage.Node, described shard.Shard, self Member, logger *slog.Logger) error {
-	return recoverGroup(node, described.ID, self, &settledShard{offlineMachine(described.ID, self.Replica), described}, logger)
+	machine := &settledShard{offlineMachine(described.ID, self.Replica), described}
+	return recoverGroup(node, described.ID, self, machine, logger)
 }
 
 // settledShard is frozen with other slots than its log led to.

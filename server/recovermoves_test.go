@@ -30,6 +30,41 @@ const agingKeys = 16
 
 func agingKey(i int) []byte { return fmt.Append(nil, "key", i*i*i) }
 
+func newAgingCluster(t *testing.T) *agingCluster {
+	nodes, req := startBlank(t, 2)
+	req.Shards, req.Replicas = 2, 1
+	if _, err := nodes[0].bootstrap(req); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
+	t.Cleanup(cancel)
+	c := &agingCluster{t: t, ctx: ctx, nodes: nodes, homes: [2]int{0, 1}}
+	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
+		next := *s
+		next.Settings.BalancerOff = true
+		return &next, nil
+	})
+	if first, _ := nodes[0].node.Map().Shard(1); first.Preferred != "n1" {
+		c.homes = [2]int{1, 0}
+	}
+	return c
+}
+
+// complete starts a job, and waits until n1 knows that it is done.
+func (c *agingCluster) complete(change *ostrakapb.ChangeRequest) {
+	c.t.Helper()
+	var resp *ostrakapb.ChangeResponse
+	whenLed(c.ctx, c.t, func() (err error) {
+		resp, err = ostrakapb.NewClusterClient(c.nodes[0].conn).Change(c.ctx, change)
+		return err
+	})
+	soon(c.t, "the job is done", func() bool {
+		return slices.ContainsFunc(c.nodes[0].node.Host().Meta().State().Jobs, func(j raftfsm.Job) bool {
+			return j.ID == resp.GetJob().GetId() && j.State == raftfsm.JobDone
+		})
+	})
+}
+
 func (c *agingCluster) update(change func(*raftfsm.ClusterState) (*raftfsm.ClusterState, error)) {
 	c.t.Helper()
 	whenLed(c.ctx, c.t, func() error {
@@ -91,24 +126,9 @@ func forgetState(t *testing.T, n *bootstrapNode) {
 // keeps the newest copy of each slot or says that there is none, and the cluster then serves and moves them.
 func TestRecoverFromMixedAges(t *testing.T) {
 	t.Parallel()
-	nodes, req := startBlank(t, 2)
-	req.Shards, req.Replicas = 2, 1
-	if _, err := nodes[0].bootstrap(req); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
-	defer cancel()
-	c := &agingCluster{t: t, ctx: ctx, nodes: nodes, homes: [2]int{0, 1}}
-	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
-		next := *s
-		next.Settings.BalancerOff = true
-		return &next, nil
-	})
-	first := nodes[0].node.Map()
+	c := newAgingCluster(t)
+	nodes, first := c.nodes, c.nodes[0].node.Map()
 	moved, _ := first.Shard(1)
-	if moved.Preferred != "n1" {
-		c.homes = [2]int{1, 0}
-	}
 	c.age()
 	c.move(1, 2, moved.Ranges)
 	c.age()
@@ -175,6 +195,41 @@ func TestRecoverFromMixedAges(t *testing.T) {
 	}
 }
 
+// n2's directory is from before it was removed and a third shard was added. With n1's state the map lacks n2; without,
+// it lacks shard 3. Either way both nodes are members afterwards, and all keys are there.
+func TestRecoverWhatTheMapLacks(t *testing.T) {
+	t.Parallel()
+	c := newAgingCluster(t)
+	c.age()
+	old := c.ages[0][slices.Index(c.homes[:], 1)]
+	c.complete(removeNodeChange("n2", false))
+	c.complete(reshardChange(3))
+	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { // a move too slow to end
+		third, _ := s.Map.Shard(3)
+		return s.WithMove(raftfsm.Move{From: 3, To: 1, Ranges: third.Ranges, BytesPerSecond: 1})
+	})
+	originals := []string{c.nodes[0].dir, old}
+	for _, forgets := range []bool{false, true} {
+		for _, n := range c.nodes {
+			n.stop()
+		}
+		dirs := copyDirs(t, originals...)
+		if c.nodes[0].dir, c.nodes[1].dir = dirs[0], dirs[1]; forgets {
+			forgetState(t, c.nodes[0])
+		}
+		mustRecover(t, allSteps, dirs...)
+		for _, n := range c.nodes {
+			n.start()
+		}
+		soon(t, "all vote", func() bool { return allVote(c.nodes) })
+		state := c.nodes[1].node.Host().Meta().State()
+		if len(state.Map.Shards()) != 3 || len(state.Map.Nodes()) != 2 || len(state.Meta) != 2 || len(state.Moves) > 0 {
+			t.Errorf("without n1's state: %v; recovered %+v with %+v", forgets, state, state.Map.Shards())
+		}
+		c.mustServe(state.Map, func([]byte) string { return "0" })
+	}
+}
+
 // recoverInTwoRuns interrupts a recovery after some steps, finishes it, and returns the first report. With loses, it
 // must need consent.
 func recoverInTwoRuns(t *testing.T, dirs []string, loses bool, cut int) RecoveryReport {
@@ -217,7 +272,8 @@ func (c *agingCluster) mustServe(m *shard.Map, want func(key []byte) string) {
 			})
 			if err := r.CheckSlots(described.SlotsVersion); err != nil ||
 				!slices.Equal(r.Store.OwnedSlots(), shard.SlotsIn(described.Ranges)) {
-				c.t.Errorf("shard %d serves %d slots, the map gives it %v: %v", g.Shard(), len(r.Store.OwnedSlots()), described.Ranges, err)
+				c.t.Errorf("shard %d serves %d slots, the map gives it %v: %v",
+					g.Shard(), len(r.Store.OwnedSlots()), described.Ranges, err)
 			}
 		}
 	}

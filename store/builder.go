@@ -53,8 +53,10 @@ func (item *Item) check() error {
 	switch {
 	case item.ExpiresAt < 0:
 		return fmt.Errorf("%w: negative expiry time %d", ErrItemInvalid, item.ExpiresAt)
-	case len(item.Lease) > 0 && (len(item.Lease) > LeaseNameBytesMax || item.ExpiresAt != 0 || bytes.Equal(item.Lease, item.Key)):
-		return fmt.Errorf("%w: invalid lease (name of %d bytes, expiry time %d)", ErrItemInvalid, len(item.Lease), item.ExpiresAt)
+	case len(item.Lease) > LeaseNameBytesMax,
+		len(item.Lease) > 0 && (item.ExpiresAt != 0 || bytes.Equal(item.Lease, item.Key)):
+		return fmt.Errorf("%w: invalid lease (name of %d bytes, expiry time %d)", ErrItemInvalid,
+			len(item.Lease), item.ExpiresAt)
 	}
 	return nil
 }

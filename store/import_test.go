@@ -136,16 +136,16 @@ func TestImportRefusesBadItems(t *testing.T) {
 		item  store.Item
 		shift store.Time
 	}{
-		"served slot":         {slot: 1, item: store.Item{Key: k, Version: 9}},
-		"slot not held":       {slot: 3, item: store.Item{Key: k, Version: 9}},
-		"slot out of range":   {slot: math.MaxUint16, item: store.Item{Key: k, Version: 9}},
-		"no key":              {slot: 2, item: store.Item{Version: 9}},
-		"long key":            {slot: 2, item: store.Item{Key: make([]byte, 1<<16), Version: 9}},
-		"negative expiry":     {slot: 2, item: store.Item{Key: k, Version: 9, ExpiresAt: -1}, shift: 5},
-		"shifted to zero":     {slot: 2, item: store.Item{Key: k, Version: 9, ExpiresAt: 5}, shift: -5},
-		"its own lease":       {slot: 2, item: store.Item{Key: k, Version: 9, Lease: k}},
-		"lease and expiry":    {slot: 2, item: store.Item{Key: k, Version: 9, Lease: []byte("l"), ExpiresAt: 5}},
-		"no room":             {slot: 2, item: store.Item{Key: k, Value: make([]byte, 100), Version: 9}},
+		"served slot":       {slot: 1, item: store.Item{Key: k, Version: 9}},
+		"slot not held":     {slot: 3, item: store.Item{Key: k, Version: 9}},
+		"slot out of range": {slot: math.MaxUint16, item: store.Item{Key: k, Version: 9}},
+		"no key":            {slot: 2, item: store.Item{Version: 9}},
+		"long key":          {slot: 2, item: store.Item{Key: make([]byte, 1<<16), Version: 9}},
+		"negative expiry":   {slot: 2, item: store.Item{Key: k, Version: 9, ExpiresAt: -1}, shift: 5},
+		"shifted to zero":   {slot: 2, item: store.Item{Key: k, Version: 9, ExpiresAt: 5}, shift: -5},
+		"its own lease":     {slot: 2, item: store.Item{Key: k, Version: 9, Lease: k}},
+		"lease and expiry":  {slot: 2, item: store.Item{Key: k, Version: 9, Lease: []byte("l"), ExpiresAt: 5}},
+		"no room":           {slot: 2, item: store.Item{Key: k, Value: make([]byte, 100), Version: 9}},
 	} {
 		if _, err := s.Import(test.slot, test.item, test.shift); err == nil || s.Stats() != before || s.Version() != 1 {
 			t.Errorf("%s: %v, %+v at version %d", name, err, s.Stats(), s.Version())
@@ -229,7 +229,8 @@ func TestHistoryOfAMove(t *testing.T) {
 	from, err := h.Seek(store.Position{})
 	if err == nil {
 		_, err = h.Read(from, math.MaxInt, func(_ uint64, c *store.Change) bool {
-			changes = append(changes, fmt.Sprintf("%v %d %q %s", c.Kind == store.ChangeMarker, c.Position.Version, c.Key, c.Value))
+			marker := c.Kind == store.ChangeMarker
+			changes = append(changes, fmt.Sprintf("%v %d %q %s", marker, c.Position.Version, c.Key, c.Value))
 			return true
 		})
 	}
@@ -250,7 +251,8 @@ func BenchmarkMove(b *testing.B) {
 	from.Own(slots...)
 	value := make([]byte, 128)
 	for i := range keys {
-		from.Apply(uint16(rand.IntN(slotCount)), &store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016x", i), Value: value})
+		op := store.Op{Kind: store.OpSet, Key: fmt.Appendf(nil, "%016x", i), Value: value}
+		from.Apply(uint16(rand.IntN(slotCount)), &op)
 	}
 	export := func(b *testing.B, fn func(uint16, store.Item)) {
 		b.SetBytes(keys * itemBytes)

@@ -111,7 +111,7 @@ func boundOf(key []byte) []byte { return bytes.Clone(key[:min(len(key), keyBytes
 // Version returns the store's write counter at the view's moment.
 func (v *RangeView) Version() Version { return v.version }
 
-// Broken is closed when the view had to give way: to memory, or because the store was given up. There is nothing left to read.
+// Broken is closed when the view was aborted, to free memory or because the store was replaced. Nothing is left to read.
 func (v *RangeView) Broken() <-chan struct{} { return v.broken }
 
 // Scan calls fn for the next keys of the view, as Store.Scan does: until it returns false, limit keys were passed, or there are no more, which is

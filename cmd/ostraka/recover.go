@@ -46,7 +46,8 @@ directory.`,
 	flags := cmd.Flags()
 	flags.StringSliceVar(&dirs, "data-dir", nil, "data `directory` of a stopped, surviving node; repeatable")
 	flags.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	flags.BoolVar(&emptyShards, "empty-lost-shards", false, "restart shards and slots that have no surviving copy as empty")
+	flags.BoolVar(&emptyShards, "empty-lost-shards", false,
+		"restart shards and slots that have no surviving copy as empty")
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (failed error) {
 		if len(dirs) == 0 {

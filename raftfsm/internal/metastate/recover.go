@@ -9,7 +9,9 @@ import (
 // Rebuilt returns the state with the nodes and shards that a recovery has found, at an epoch above s's, and without
 // unfinished work: moves are gone, jobs have failed at now (Unix milliseconds), and no node is leaving. Recovered then
 // chooses the replicas.
-func (s *ClusterState) Rebuilt(epoch shard.Epoch, nodes []shard.Node, shards []shard.Shard, now int64) (*ClusterState, error) {
+func (s *ClusterState) Rebuilt(epoch shard.Epoch, nodes []shard.Node, shards []shard.Shard,
+	now int64,
+) (*ClusterState, error) {
 	next := *s
 	next.Moves, next.Retired = nil, nil
 	next.Meta, next.Jobs, nodes = slices.Clone(s.Meta), slices.Clone(s.Jobs), slices.Clone(nodes)

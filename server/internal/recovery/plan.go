@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"time"
 
@@ -184,6 +185,7 @@ func (r *Recovery) surveyShards(m *shard.Map) (map[shard.ID]*survey, error) {
 		var err error
 		if s.best, s.report, err = r.best(id); err == nil && s.best != nil {
 			s.holdings, err = raftfsm.ReadHoldings(s.best.dir.disks, id, s.best.replica.ID)
+			releaseShard()
 		}
 		if err != nil {
 			return nil, err
@@ -192,11 +194,15 @@ func (r *Recovery) surveyShards(m *shard.Map) (map[shard.ID]*survey, error) {
 	return surveys, nil
 }
 
+// releaseShard frees the memory of a shard that was loaded. Most of it is outside of the Go heap, where it does not
+// make the collector run.
+func releaseShard() { runtime.GC() }
+
 // planShards returns the shards that own slots from now on, and the epoch at which they do. Those without slots are
 // dropped: they only served retries and watches, and none of these outlives the cluster's ID.
 //
-// If slots have ever moved, all shards get a new SlotsEpoch above every known move, and a SlotsVersion above every known
-// version, since a shard may take over keys of another. Otherwise both stay 0, as format level 3 requires.
+// If slots have ever moved, all shards get a new SlotsEpoch above every known move, and a SlotsVersion above every
+// known version, since a shard may take over keys of another. Otherwise both stay 0, as level 3 requires.
 func (r *Recovery) planShards(state *raftfsm.ClusterState, surveys map[shard.ID]*survey, emptyShards bool) (
 	shards []shard.Shard, epoch shard.Epoch, err error,
 ) {
@@ -244,8 +250,8 @@ func (r *Recovery) chooseSurvivor(s *shard.Shard, found *survey, m *shard.Map) {
 	r.Report.Groups = append(r.Report.Groups, found.report)
 }
 
-// planNodes returns the map's nodes, and those of the directories that it lacks: they have joined since, or were removed
-// before. A directory also takes the place of a later node with its ID.
+// planNodes returns the map's nodes, and those of the directories that it lacks: they have joined since, or were
+// removed before. A directory also takes the place of a later node with its ID.
 func (r *Recovery) planNodes(m *shard.Map) []shard.Node {
 	nodes := slices.Clone(m.Nodes())
 	for _, d := range r.dirs {

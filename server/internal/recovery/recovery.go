@@ -271,6 +271,7 @@ func (r *Recovery) leaveNote(d *recoveryDir) error {
 }
 
 func (r *Recovery) recoverShard(s shard.Shard) error {
+	defer releaseShard()
 	who := r.survivors[s.ID]
 	d := r.dirOf(who.Node)
 	held, _ := r.state.MemberOn(s.ID, who.Node)

@@ -201,7 +201,7 @@ func (r *report) print(o options) {
 	fmt.Printf("| Moved: %.0f MB in %.1f s | %.1f MB/s | 50 MB/s |\n",
 		r.moves.bytes/1e6, r.took.Seconds(), r.moves.bytes/1e6/r.took.Seconds())
 	m := worstMemory(r.before.memory, r.during.memory)
-	fmt.Printf("| Peak resident memory: %.0f MB, with %.0f MB before and %.0f MB in flight | %+.1f %% | at most +10 %% |\n",
+	fmt.Printf("| Peak memory: %.0f MB, with %.0f MB before and %.0f MB in flight | %+.1f %% | at most +10 %% |\n",
 		m.peak/1e6, m.before/1e6, m.inFlight/1e6, 100*m.excess())
 }
 
