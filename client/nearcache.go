@@ -148,8 +148,7 @@ func (n *nearCache) shard(id shard.ID) *nearShard {
 // written in another shard, even by this client, and be back already.
 func (n *nearCache) serving(key []byte) *nearShard {
 	m := n.c.routes.Load().m
-	owner, _ := m.Shard(m.ShardOf(shard.SlotOf(key)))
-	if s := n.shard(owner.ID); s != nil && s.part.start.Version >= owner.SlotsVersion {
+	if s := n.shard(m.ShardOf(shard.SlotOf(key))); s != nil && s.part.current(m) {
 		return s
 	}
 	return nil

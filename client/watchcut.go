@@ -87,7 +87,7 @@ func (c *Client) cutAfter(ctx context.Context, keys KeyRange, token Token) (watc
 		return cut, nil
 	}
 	// The slot has moved, or the token is of a wider watch. Only a current map tells which shard to follow.
-	if c.level.Load() >= movesLevel {
+	if c.needLevel(ctx, movesLevel, "moves") == nil {
 		if _, err := c.cutNow(ctx, keys); err != nil {
 			return nil, err
 		}

@@ -79,7 +79,8 @@ func (w *Watch) updatePartsLocked() {
 	}
 	shards := w.merger.Shards()
 	if w.sinks {
-		if len(shards) != len(w.parts) || slices.ContainsFunc(shards, func(id shard.ID) bool { return w.parts[id] == nil }) {
+		m := w.c.routes.Load().m
+		if len(shards) != len(w.parts) || slices.ContainsFunc(shards, func(id shard.ID) bool { return !w.parts[id].current(m) }) {
 			w.failLocked(errSlotsMoved)
 		}
 		return
@@ -102,6 +103,15 @@ func (w *Watch) updatePartsLocked() {
 			w.later = append(w.later, func() { w.c.watching.follow(w.c, p) })
 		}
 	}
+}
+
+// current reports whether the part exists, and began after its shard's last move in a map.
+func (p *watchPart) current(m *shard.Map) bool {
+	if p == nil {
+		return false
+	}
+	s, _ := m.Shard(p.shard)
+	return p.start.Version >= s.SlotsVersion
 }
 
 func (w *Watch) dropLocked(p *watchPart) {

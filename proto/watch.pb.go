@@ -368,8 +368,8 @@ type WatchCreate struct {
 	WithoutValues bool `protobuf:"varint,80,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
 	// For a watch of the whole cluster: resume after this token. Empty: start now.
 	ResumeToken string `protobuf:"bytes,100,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
-	// Send a change of CHANGE_KIND_MARKER wherever slots move into or out of the shard. Without it, a move of slots that
-	// may hold the watch's keys ends the watch: with REASON_STALE_EPOCH first, so that the client refreshes its map, and
+	// Send a change of CHANGE_KIND_MARKER wherever slots that may hold the watch's keys move into or out of the shard.
+	// Without it, such a move ends the watch: with REASON_STALE_EPOCH first, so that the client refreshes its map, and
 	// with REASON_COMPACTED when the client tries again on a new stream.
 	Markers       bool `protobuf:"varint,120,opt,name=markers,proto3" json:"markers,omitempty"`
 	unknownFields protoimpl.UnknownFields

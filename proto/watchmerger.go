@@ -126,12 +126,8 @@ func (w *WatchMerger) shift(p *mergerPart) *Change {
 
 // advance moves a part on as far as it can go without Pop, and then the parts that waited for it.
 func (w *WatchMerger) advance(p *mergerPart) {
-	if slices.Contains(w.blocked, p) {
-		return
-	}
-	before := p.delivered
-	w.passMarkers(p)
-	if len(w.blocked) > 0 && (p.delivered != before || p.ready == 0) {
+	if !slices.Contains(w.blocked, p) {
+		w.passMarkers(p)
 		w.unblock()
 	}
 }

@@ -69,9 +69,12 @@ func (c *modelCluster) move(key string, to shard.ID) {
 	if from == to {
 		return
 	}
-	departed := c.log(from, &Change{Marker: &SlotMarker{Peer: uint32(to), PeerVersion: c.versions[to], Ranges: ranges}})
+	mark := func(id shard.ID, m *SlotMarker) uint64 { // the key only tells modelWatch.send whom the marker concerns
+		return c.log(id, &Change{Key: []byte(key), Marker: m})
+	}
+	departed := mark(from, &SlotMarker{Peer: uint32(to), PeerVersion: c.versions[to], Ranges: ranges})
 	c.versions[to] = max(c.versions[to], departed)
-	arrived := c.log(to, &Change{Marker: &SlotMarker{Arrived: true, Peer: uint32(from), PeerVersion: departed, Ranges: ranges}})
+	arrived := mark(to, &SlotMarker{Arrived: true, Peer: uint32(from), PeerVersion: departed, Ranges: ranges})
 	move := shard.SlotMove{From: from, To: to, Ranges: []shard.Range{{From: uint16(slot), To: uint16(slot) + 1}}}
 	m, err := c.newest().WithMoved(move, departed, arrived)
 	if err != nil {
@@ -149,7 +152,7 @@ func (w *modelWatch) step() bool {
 }
 
 func (w *modelWatch) send(id shard.ID, c *Change) {
-	if c.Marker == nil && w.key != "" && string(c.Key) != w.key {
+	if w.key != "" && string(c.Key) != w.key {
 		w.Progress(id, c.Position.Value())
 		return
 	}

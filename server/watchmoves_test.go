@@ -331,3 +331,53 @@ func TestLockQueueAcrossMoves(t *testing.T) {
 		}
 	})
 }
+
+// A watch that asks for no markers ends where its keys may move, and gets a restart position only with a fresh map.
+func TestWatchWithoutMarkersEndsAtAMove(t *testing.T) {
+	withRequestsCluster(t, 2, func(t *testing.T, c *requestsCluster) {
+		kv, moves, stays := c.leaderOf(1), c.keyIn(1, "moves"), c.keyIn(1, "stays")
+		at, err := kv.Position(c.ctx, &ostrakapb.PositionRequest{Shard: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.moveKey(moves, 2)
+		c.leaderOf(1)
+		if _, err := c.connect("app").Set(c.ctx, stays, nil); err != nil {
+			t.Fatal(err)
+		}
+		first := func(keys client.KeyRange, after *ostrakapb.Position) (*ostrakapb.WatchEnd, *ostrakapb.WatchResponse) {
+			ctx, cancel := context.WithCancel(c.ctx)
+			defer cancel()
+			stream, err := kv.Watch(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			create := &ostrakapb.WatchCreate{Start: keys.Start, End: keys.End, Behind: after, Credit: 1 << 20}
+			if err := stream.Send(&ostrakapb.WatchRequest{Shard: 1, Create: []*ostrakapb.WatchCreate{create}}); err != nil {
+				t.Fatal(err)
+			}
+			r, err := stream.Recv()
+			if err != nil {
+				t.Fatal(err)
+			}
+			return append(r.GetEnds(), nil)[0], r
+		}
+		if end, r := first(client.Key(stays), at.GetPosition()); end != nil || len(r.GetChanges()) != 1 {
+			t.Errorf("a key that stays: %v", r)
+		}
+		end, r := first(client.All(), at.GetPosition())
+		if end.GetError().GetReason() != ostrakapb.Reason_REASON_STALE_EPOCH || end.GetRestart() != nil {
+			t.Errorf("at first: %v", r)
+		}
+		end, r = first(client.All(), at.GetPosition())
+		if end.GetError().GetReason() != ostrakapb.Reason_REASON_COMPACTED || len(r.GetChanges()) > 0 {
+			t.Errorf("on the next stream: %v", r)
+		}
+		if again, r := first(client.All(), end.GetRestart()); again != nil {
+			t.Errorf("from the restart position: %v", r)
+		}
+		if end, r := first(client.Key(moves), end.GetRestart()); end.GetError().GetReason() != ostrakapb.Reason_REASON_COMPACTED {
+			t.Errorf("a key that has left: %v", r)
+		}
+	})
+}

@@ -11,8 +11,8 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// When slots move, both shards put a marker into their histories. A watch with Spec.Markers is sent each one, and its
-// client follows the slots. Any other watch would silently miss the keys that left, so it ends there as compacted.
+// When slots move, both shards put a marker into their histories. A watch with Spec.Markers is sent it, and its client
+// follows the slots. Any other watch would silently miss the keys that left, so it ends there as compacted.
 //
 // Such a client then starts a new watch at End.Restart, on the shards of its map. If that map lacks the shard that the
 // slots went to, the new watch has the same silent gap. Only a stale epoch makes these clients fetch the map. So a
@@ -33,14 +33,14 @@ func MarkerOf(c *store.Change) raftfsm.Marker {
 	return marker
 }
 
-// matchMarker appends the watches that a marker is sent to, or that it ends.
+// matchMarker appends the watches whose keys may be in the slots of a marker.
 func (x *index) matchMarker(marker raftfsm.Marker, to []*watch) []*watch {
 	if knownbad.NoMarker {
 		return to
 	}
 	x.each(func(w *watch) {
 		slot, single := shard.CommonSlot(w.start, w.end)
-		if w.markers || !single || slices.ContainsFunc(marker.Ranges, func(r shard.Range) bool { return r.Contains(slot) }) {
+		if !single || slices.ContainsFunc(marker.Ranges, func(r shard.Range) bool { return r.Contains(slot) }) {
 			to = append(to, w)
 		}
 	})

@@ -34,7 +34,7 @@ type Spec struct {
 	After store.Position
 	// Previous adds the previous value to each change. KeysOnly leaves out the new value.
 	Previous, KeysOnly bool
-	// Markers asks for a store.ChangeMarker wherever slots move. Without them, a move of the watch's keys ends it.
+	// Markers asks for a store.ChangeMarker wherever the watch's keys may move. Without it, such a move ends the watch.
 	Markers bool
 	// Credit is how many bytes may be delivered before the client grants more.
 	Credit int64
