@@ -42,7 +42,8 @@ var jobStates = map[ostrakapb.JobState]JobState{
 // Job is a change that the cluster carries out. It is part of the cluster's state, and outlives any client or node.
 type Job struct {
 	ID JobID `json:"id"`
-	// Kind is "add-node", "remove-node", "reshard", "move" or "set-replicas", or the balancer's "rebalance" or "repair".
+	// Kind is "add-node", "remove-node", "reshard", "move" or "set-replicas". The balancer starts "rebalance" and
+	// "repair".
 	Kind string `json:"kind"`
 	// Description is the kind with its arguments, such as "reshard to 8 shards".
 	Description string   `json:"description"`

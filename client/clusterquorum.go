@@ -101,7 +101,8 @@ func quorumsFromStatus(s *Status, stop string) []*ostrakapb.Quorum {
 	var worst, others []*ostrakapb.QuorumVoter
 	for _, n := range s.Nodes {
 		up[n.ID] = n.State == "up"
-		if v := (&ostrakapb.QuorumVoter{Node: n.ID, Ready: up[n.ID] && n.MetaReplica == "ok"}); v.Ready && n.ID != stop {
+		v := &ostrakapb.QuorumVoter{Node: n.ID, Ready: up[n.ID] && n.MetaReplica == "ok"}
+		if v.Ready && n.ID != stop {
 			others = append(others, v)
 		} else {
 			worst = append(worst, v)

@@ -29,7 +29,8 @@ func TestRiskWithoutANode(t *testing.T) {
 	} {
 		q := &ostrakapb.Quorum{Changing: test.changing}
 		for _, letter := range test.voters {
-			q.Voters = append(q.Voters, &ostrakapb.QuorumVoter{Node: strings.ToLower(string(letter)), Ready: letter < 'a'})
+			node := strings.ToLower(string(letter))
+			q.Voters = append(q.Voters, &ostrakapb.QuorumVoter{Node: node, Ready: letter < 'a'})
 		}
 		if got := riskWithout("a", q); got != test.want {
 			t.Errorf("%s: got %q, want %q", test.voters, got, test.want)

@@ -33,7 +33,7 @@ the address at which the other nodes reach it. If the node would hold nothing, s
 		Args: cobra.ExactArgs(1),
 	}
 	cmd.Flags().BoolVar(&add.KeepShards, "keep-shards", false, "add no shards, even if the node then holds no data")
-	cmd.Flags().StringVar(&add.Zone, "zone", "", "`name` of the node's failure domain (default its own --zone)")
+	cmd.Flags().StringVar(&add.Zone, "zone", "", "`name` of the node's failure domain, if it was started without --zone")
 	return a.changeCommand(cmd, func(args []string) (client.ClusterChange, error) {
 		add.ID, add.Address, _ = strings.Cut(strings.TrimSpace(args[0]), "=")
 		if add.ID == "" || add.Address == "" {

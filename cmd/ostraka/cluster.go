@@ -233,7 +233,8 @@ func (a *app) printStatus(s *client.Status) error {
 		for i, sh := range s.RetiredShards {
 			ids[i] = fmt.Sprint(sh.ID)
 		}
-		fmt.Fprintf(t, "\nretired shards, kept for an hour to answer retries and watches: %s\n", strings.Join(ids, ", "))
+		fmt.Fprintf(t, "\nretired shards, kept for an hour to answer retries and watches: %s\n",
+			strings.Join(ids, ", "))
 	}
 	if len(s.Jobs) > 0 {
 		fmt.Fprintln(t)

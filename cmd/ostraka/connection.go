@@ -61,7 +61,8 @@ func (c *connection) flags(cmd *cobra.Command, timeoutOf string) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&c.endpoints, flagEndpoints, []string{defaultEndpoint},
 		"comma-separated `addresses` of nodes; any one is enough")
-	flags.DurationVar(&c.timeout, flagTimeout, cmp.Or(c.timeout, client.DefaultTimeout), "how long to wait for "+timeoutOf)
+	flags.DurationVar(&c.timeout, flagTimeout, cmp.Or(c.timeout, client.DefaultTimeout),
+		"how long to wait for "+timeoutOf)
 	settings(flags, flagEndpoints, flagTimeout)
 }
 

@@ -33,7 +33,8 @@ Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exi
 happens, the others keep running and the command that restarts it is printed.
 
 With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory
-that is removed on exit. Nodes that you add to the cluster are yours to start. Flags after -- are passed to every "ostraka server". --log-format json implies --json.`
+that is removed on exit. Nodes that you add to the cluster are yours to start. Flags after -- are passed to
+every "ostraka server". --log-format json implies --json.`
 
 // devFlags are those of dev.
 type devFlags struct {

@@ -142,9 +142,9 @@ func founders(self string, expect int, found survey) (*ostrakapb.BootstrapReques
 			return nil, fmt.Errorf("%s was removed from cluster %s: delete its data directory", id,
 				answer.GetSelf().GetClusterId())
 		case answer.GetPhase() != ostrakapb.NodePhase_NODE_PHASE_BLANK:
-			return nil, fmt.Errorf("%s already belongs to cluster %s: a former member is readmitted once a majority is "+
-				"running (without one, see `ostraka recover`); a new node needs --join or `ostraka cluster add-node`",
-				id, answer.GetSelf().GetClusterId())
+			return nil, fmt.Errorf("%s already belongs to cluster %s: a former member is readmitted once a "+
+				"majority is running (without one, see `ostraka recover`); a new node needs --join or "+
+				"`ostraka cluster add-node`", id, answer.GetSelf().GetClusterId())
 		case int(answer.GetExpect()) != expect:
 			return nil, fmt.Errorf("%s runs with --bootstrap-expect %d", id, answer.GetExpect())
 		case other != nil && other.GetSelf().GetAddress() != answer.GetSelf().GetAddress():
