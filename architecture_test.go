@@ -52,6 +52,8 @@ var mayImport = map[string][]string{
 	"server/internal/admin": {"server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
+	// Its operator moves slots.
+	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.
 	"bench/internal/measure/single": {"client", "proto", "bench"},
 	// Real nodes and clients in virtual time.
