@@ -157,7 +157,8 @@ func removeNodeChange(id string, force bool) *ostrakapb.ChangeRequest {
 }
 
 func reshardChange(shards uint32) *ostrakapb.ChangeRequest {
-	return &ostrakapb.ChangeRequest{Change: &ostrakapb.ChangeRequest_Reshard{Reshard: &ostrakapb.Reshard{Shards: shards}}}
+	reshard := &ostrakapb.Reshard{Shards: shards}
+	return &ostrakapb.ChangeRequest{Change: &ostrakapb.ChangeRequest_Reshard{Reshard: reshard}}
 }
 
 func replicasChange(replicas uint32) *ostrakapb.ChangeRequest {
@@ -268,7 +269,8 @@ func TestDeadNodeIsRepairedAndRemovedByForce(t *testing.T) {
 			c.t.Errorf("job %v", job)
 		}
 		for _, s := range c.mustBe(6, 2, 3).GetShards() {
-			if slices.ContainsFunc(s.GetReplicas(), func(r *ostrakapb.ReplicaStatus) bool { return r.GetNode() == "n4" }) {
+			onDead := func(r *ostrakapb.ReplicaStatus) bool { return r.GetNode() == "n4" }
+			if slices.ContainsFunc(s.GetReplicas(), onDead) {
 				c.t.Errorf("still on n4: %v", s)
 			}
 		}
@@ -311,7 +313,8 @@ func TestBadJobRequestsAreRefused(t *testing.T) {
 				c.t.Errorf("%v: %v", r, err)
 			}
 		}
-		if _, err := cluster.CancelJob(c.ctx, &ostrakapb.CancelJobRequest{Id: 7}); status.Code(err) != codes.FailedPrecondition {
+		_, err := cluster.CancelJob(c.ctx, &ostrakapb.CancelJobRequest{Id: 7})
+		if status.Code(err) != codes.FailedPrecondition {
 			c.t.Errorf("cancelling an unknown job: %v", err)
 		}
 		c.mustBe(1, 1, 1)

@@ -17,6 +17,8 @@ const (
 	// finishedGrace, so that whoever waits for one sees how it ended.
 	finishedKept  = 16
 	finishedGrace = time.Minute
+	// abortsReported is how many aborts in a row are more than a change of leaders explains.
+	abortsReported = 3
 	// leadersWaitMax is how long a job waits for preferred leaders to take over. One may never, if its disk is full.
 	leadersWaitMax = 30 * time.Second
 )
@@ -40,7 +42,8 @@ func withJob(jobs []raftfsm.Job, c raftfsm.Change, now int64) []raftfsm.Job {
 		job.ID = max(job.ID, old.ID+1)
 		if old.Finished() {
 			finished++
-			if finished > unfinishedMax || finished > finishedKept && now-old.FinishedAt > finishedGrace.Milliseconds() {
+			recent := now-old.FinishedAt <= finishedGrace.Milliseconds()
+			if finished > unfinishedMax || finished > finishedKept && !recent {
 				continue
 			}
 		}
@@ -67,7 +70,8 @@ func (p *planner) hasUnfinishedJob() bool {
 // placesReplicas reports whether a job is waiting for replicas to reach their target.
 func (p *planner) placesReplicas(job *raftfsm.Job) bool {
 	kind := job.Change.Kind
-	return job.State == raftfsm.JobRunning && kind != raftfsm.JobMove && (kind != raftfsm.JobReshard || job.PlannedAt != 0)
+	return job.State == raftfsm.JobRunning && kind != raftfsm.JobMove &&
+		(kind != raftfsm.JobReshard || job.PlannedAt != 0)
 }
 
 func (p *planner) finish(job *raftfsm.Job, state raftfsm.JobState) {
@@ -121,8 +125,9 @@ func (p *Progress) shift(w raftfsm.Work) {
 func (p *planner) isComplete(job *raftfsm.Job) (complete bool, waiting string) {
 	kind := job.Change.Kind
 	switch {
-	case job == p.mover && job.Aborts > 0 && job.State == raftfsm.JobRunning:
-		return false, cmp.Or(p.slotsWait, "a move was aborted and will be retried: "+job.Reason)
+	case job == p.mover && job.State == raftfsm.JobRunning && job.Aborts >= abortsReported:
+		return false, cmp.Or(p.slotsWait,
+			fmt.Sprintf("%d moves in a row were aborted, the last because: %s", job.Aborts, job.Reason))
 	case job == p.mover:
 		return false, p.slotsWait
 	case job.State == raftfsm.JobCancelling && p.goals.any: // the other jobs see to the replicas

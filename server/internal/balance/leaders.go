@@ -8,7 +8,7 @@ import (
 )
 
 // spreadLeaders evens out the preferred leaders once replicas and slots are at rest: a change of leader would abort a
-// move or a snapshot. The balancer alone does not react to a node that is away, whose shards have elected others anyway.
+// move or a snapshot. The balancer alone does not react to a node that is away: its shards have elected others.
 func (p *planner) spreadLeaders() {
 	if placed, _ := p.placed(false); !placed || p.mover != nil || len(p.next.Moves) > 0 {
 		return

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -52,7 +53,8 @@ func (p *planner) awaitMetaVoters() string {
 // its place; else -1.
 func (p *planner) goneMetaVoter() int {
 	members := p.next.Meta
-	if !slices.ContainsFunc(members, func(m raftfsm.Member) bool { return !m.Voter && p.up(m.Node) && !p.leaving(m.Node) }) {
+	canVote := func(m raftfsm.Member) bool { return !m.Voter && p.up(m.Node) && !p.leaving(m.Node) }
+	if !slices.ContainsFunc(members, canVote) {
 		return -1
 	}
 	return slices.IndexFunc(members, func(m raftfsm.Member) bool {
@@ -80,9 +82,10 @@ func (p *planner) stepRemoval(node shard.NodeID) string {
 		return p.awaitMetaVoters()
 	}
 	for i := range p.shards {
+		// A shard without a leader is waited for too: its configuration may still need the node's vote.
 		s := &p.shards[i]
-		if holds(s, node) || !p.lost(s) && !p.obs.Groups[s.ID].hasOnly(raftfsm.MembersOf(*s)) {
-			return fmt.Sprintf("shard %d is changing its replicas", s.ID)
+		if holds(s, node) || !p.obs.Groups[s.ID].hasOnly(raftfsm.MembersOf(*s)) {
+			return cmp.Or(p.obstacle(s, nil), fmt.Sprintf("shard %d is changing its replicas", s.ID))
 		}
 	}
 	meta := p.obs.Groups[shard.MetaGroup]

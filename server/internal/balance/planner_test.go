@@ -72,6 +72,43 @@ func TestNodesThatJoinTogetherAllWaitForTheirData(t *testing.T) {
 	w.checkEven(5)
 }
 
+func TestShardsAreFoundedOnNodesThatAreUp(t *testing.T) {
+	w := newWorld(t, 1, 1, 1, 1, 1)
+	first := w.start(addNodeRequest(testNode(2, 1)))
+	w.start(addNodeRequest(testNode(3, 1)))
+	w.kill("n3") // it is still blank
+	if w.wait(DownAfter / 2); len(w.state.Map.Shards()) != 3 || len(w.state.GroupsOn("n3")) != 1 {
+		t.Fatalf("shards %+v", w.state.Map.Shards())
+	}
+	clear(w.deadSince)
+	w.settle()
+	if w.checkEven(3); w.job(first).Work.Bytes > 11<<20 {
+		t.Errorf("some slots were copied twice: %+v", w.job(first).Work)
+	}
+}
+
+func TestRequestThatIsInEffectDoesNotWaitForOtherJobs(t *testing.T) {
+	w := newWorld(t, 1, 4, 1, 4, 3)
+	w.start(removeRequest("n1", false))
+	requests := []Request{replicasRequest(3), reshardRequest(4), moveRequest(0, 9, 1), addNodeRequest(testNode(2, 1))}
+	for _, r := range requests {
+		if started, err := w.try(r); err != nil || started.Job != 0 || len(started.Plan.Steps) > 0 {
+			t.Errorf("%+v: job %d, steps %q, error %v", r.Change, started.Job, started.Plan.Steps, err)
+		}
+	}
+}
+
+func TestRepeatedAbortsAreReportedAndBackedOff(t *testing.T) {
+	w := newWorld(t, 1, 3, 1, 1, 3)
+	w.abortShare = 1
+	id := w.start(reshardRequest(2))
+	if w.wait(time.Minute); !strings.HasSuffix(w.last.Progress[id].Waiting, "because: test") || w.moves > 20 {
+		t.Errorf("after %d moves: %+v", w.moves, w.last.Progress[id])
+	}
+	w.abortShare = 0
+	w.await(id, raftfsm.JobDone)
+}
+
 func TestJobWaitsUntilNewReplicasKnowThatTheyVote(t *testing.T) {
 	w := newWorld(t, 1, 2, 1, 1, 1)
 	w.unaware = []shard.ReplicaID{w.state.NextReplica}
@@ -166,6 +203,22 @@ func TestDeadNodeIsReplacedWhileAReshardWaitsForIt(t *testing.T) {
 	w.run(removeRequest("n3", true))
 	w.await(reshard, raftfsm.JobDone)
 	w.checkEven(2)
+}
+
+func TestNodeStaysWhileAShardWithoutALeaderMayNeedIt(t *testing.T) {
+	w := newWorld(t, 1, 4, 1, 1, 1)
+	old := w.state.Map.Shards()[0].Preferred
+	id := w.start(removeRequest(old, false))
+	w.until("the replica has moved", func() bool { return w.job(id).Work.Replicas == 2 })
+	s := w.state.Map.Shards()[0]
+	w.configs[1] = append(raftfsm.MembersOf(s), raftfsm.Member{Node: old, Replica: 5, Voter: true}) // not removed yet
+	w.kill(s.Preferred)
+	w.wait(time.Minute)
+	if len(w.state.GroupsOn(old)) != 1 || !strings.Contains(w.last.Progress[id].Waiting, "unreach") {
+		t.Fatalf("%s is in groups %v; %+v", old, w.state.GroupsOn(old), w.last.Progress[id])
+	}
+	clear(w.deadSince)
+	w.await(id, raftfsm.JobDone)
 }
 
 func TestForceIsRefusedWithoutAQuorum(t *testing.T) {
@@ -296,7 +349,8 @@ func TestMemoryLimit(t *testing.T) {
 	w := newWorld(t, 1, 3, 1, 1, 3)
 	w.fill(32 << 10) // 512 MiB on each node
 	w.limits["n2"] = 600 << 20
-	w.refuses(reshardRequest(2), "n2", "uses 512.0 MiB", "needs 64.0 MiB more", "540.0 MiB", "600.0 MiB", "--max-memory")
+	w.refuses(reshardRequest(2), "n2", "uses 512.0 MiB", "needs 64.0 MiB more", "540.0 MiB", "600.0 MiB",
+		"--max-memory")
 	w.limits["n2"] = 700 << 20
 	small := addNodeRequest(testNode(4, 1))
 	small.MemoryLimit = 400 << 20
@@ -335,7 +389,8 @@ func TestFinishedJobsAreBounded(t *testing.T) {
 	w := newWorld(t, 1, 1, 1, 2, 1)
 	for i := range 3 * finishedKept {
 		w.now = w.now.Add(finishedGrace)
-		if job := w.run(moveRequest(0, 1, shard.ID(2-i%2))); job.ID != uint64(i+1) || len(w.state.Jobs) > finishedKept+1 {
+		job := w.run(moveRequest(0, 1, shard.ID(2-i%2)))
+		if job.ID != uint64(i+1) || len(w.state.Jobs) > finishedKept+1 {
 			t.Fatalf("job %d is one of %d", job.ID, len(w.state.Jobs))
 		}
 	}

@@ -41,8 +41,9 @@ func Start(s *raftfsm.ClusterState, obs *Observation, r Request) (Started, error
 	if job := sameJob(next, r.Change); job != nil {
 		return join(s, next, obs, job, r.Change)
 	}
-	if unfinished := countFunc(s.Jobs, func(j raftfsm.Job) bool { return !j.Finished() }); unfinished >= unfinishedMax {
-		return Started{}, refuse("%d jobs are unfinished, which is the limit: wait for some, or cancel them", unfinished)
+	unfinished := countFunc(s.Jobs, func(j raftfsm.Job) bool { return !j.Finished() })
+	if unfinished >= unfinishedMax {
+		return Started{}, refuse("%d jobs are unfinished, which is the limit: wait for some or cancel them", unfinished)
 	}
 	next.Jobs = withJob(next.Jobs, r.Change, obs.Now.UnixMilli())
 	job := &next.Jobs[len(next.Jobs)-1]
@@ -69,10 +70,32 @@ func Start(s *raftfsm.ClusterState, obs *Observation, r Request) (Started, error
 		return Started{}, err
 	}
 	plan := f.plan()
-	if len(plan.Steps) == 0 {
-		return Started{State: s, Plan: plan}, nil
+	if len(plan.Steps) == 0 || unfinished > 0 && inEffect(s, r.Change, plan) {
+		return Started{State: s, Plan: Plan{Shards: countShards(s.Map)}}, nil
 	}
 	return Started{State: next, Job: job.ID, Plan: plan}, nil
+}
+
+// inEffect reports whether a change has been made already, so that the steps of a plan are those of other jobs.
+func inEffect(s *raftfsm.ClusterState, c raftfsm.Change, plan Plan) bool {
+	switch c.Kind {
+	case raftfsm.JobAddNode:
+		return slices.ContainsFunc(s.Map.Shards(), func(held shard.Shard) bool {
+			return held.Slots() > 0 && holds(&held, c.Node) && allVote(&held)
+		})
+	case raftfsm.JobSetReplicas:
+		return s.Replicas() == c.Replicas &&
+			!slices.ContainsFunc(s.Map.Shards(), func(held shard.Shard) bool { return len(held.Replicas) < c.Replicas })
+	case raftfsm.JobReshard, raftfsm.JobMove:
+		return plan.Work.Slots == 0 && !slices.ContainsFunc(s.Jobs, func(j raftfsm.Job) bool {
+			return !j.Finished() && (movesSlots(j.Change) || j.Change.Kind == raftfsm.JobAddNode)
+		})
+	}
+	return false
+}
+
+func movesSlots(c raftfsm.Change) bool {
+	return c.Kind == raftfsm.JobReshard || c.Kind == raftfsm.JobMove
 }
 
 // editable returns a copy of a state whose jobs may be changed. It records the number of replicas, which can be read
@@ -89,7 +112,6 @@ func sameJob(s *raftfsm.ClusterState, c raftfsm.Change) *raftfsm.Job {
 	if c.Node != "" {
 		return runningJob(s, c.Kind, c.Node)
 	}
-	movesSlots := func(c raftfsm.Change) bool { return c.Kind == raftfsm.JobReshard || c.Kind == raftfsm.JobMove }
 	for i, job := range slices.Backward(s.Jobs) {
 		switch {
 		case job.State == raftfsm.JobRunning && job.Change == c:
@@ -149,7 +171,7 @@ func removeNode(s *raftfsm.ClusterState, obs *Observation, c raftfsm.Change) err
 		return refuse("node %s is the last one that stays: add another first, with `ostraka cluster add-node`", c.Node)
 	case left < s.Replicas():
 		return refuse("each shard has %d replicas, which need as many nodes, and without %s there would be %d: "+
-			"first run `ostraka cluster add-node` or `ostraka cluster set replicas %d`", s.Replicas(), c.Node, left, left)
+			"first run `ostraka cluster add-node` or `ostraka cluster set replicas %[3]d`", s.Replicas(), c.Node, left)
 	}
 	if err := checkRemovable(s, obs, c); err != nil {
 		return err
@@ -235,7 +257,8 @@ func Configure(s *raftfsm.ClusterState, settings raftfsm.Settings) *raftfsm.Clus
 	next := *s
 	next.Jobs, next.Settings = slices.Clone(s.Jobs), settings
 	for i := range next.Jobs {
-		if job := &next.Jobs[i]; settings.BalancerOff && job.State == raftfsm.JobRunning && isBalancers(job.Change.Kind) {
+		job := &next.Jobs[i]
+		if settings.BalancerOff && job.State == raftfsm.JobRunning && isBalancers(job.Change.Kind) {
 			job.State = raftfsm.JobCancelling
 		}
 	}

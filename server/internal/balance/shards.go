@@ -55,7 +55,7 @@ func (p *planner) resize(n int) []shard.ID {
 		if id < p.next.NextShard {
 			continue
 		}
-		s := shard.Shard{ID: id, Preferred: cmp.Or(founders[id], p.target.placement[id][0]),
+		s := shard.Shard{ID: id, Preferred: cmp.Or(founders[id], p.anyNodeUp()),
 			CreatedEpoch: p.from.Map.Epoch() + 1}
 		s.Replicas = []shard.Replica{{ID: p.newReplicaID(), Node: s.Preferred, Voter: true}}
 		for _, node := range without(candidates[id], nodesOf(&s)) { // the others get theirs once they are up
@@ -66,9 +66,16 @@ func (p *planner) resize(n int) []shard.ID {
 	return ids
 }
 
+// anyNodeUp returns a founder for a shard whose own nodes are not up yet. The empty replica moves once they are.
+func (p *planner) anyNodeUp() shard.NodeID {
+	nodes := p.from.Map.Nodes()
+	return nodes[max(0, slices.IndexFunc(nodes, func(n shard.Node) bool { return p.up(n.ID) }))].ID
+}
+
 // chooseShards returns n IDs in order: of the shards with the most slots, then of empty ones, then unused ones.
 func (p *planner) chooseShards(n int) (ids []shard.ID) {
-	usable := slices.DeleteFunc(slices.Clone(p.shards), func(s shard.Shard) bool { return s.Slots() == 0 && p.lost(&s) })
+	usable := slices.DeleteFunc(slices.Clone(p.shards),
+		func(s shard.Shard) bool { return s.Slots() == 0 && p.lost(&s) })
 	// In eighths of an even share: among shards of about equal size, the older ones stay.
 	owners := len(p.countedShards())
 	share := func(s shard.Shard) int {
@@ -147,7 +154,8 @@ func (p *planner) expireShards() {
 func (p *planner) discardLostShards() {
 	for _, s := range slices.Clone(p.shards) {
 		neverStarted := s.SlotsEpoch == 0 && (p.lost(&s) || p.obs.Leaderless[s.ID] >= foundingMax)
-		blocksRemoval := p.lost(&s) && slices.ContainsFunc(nodesOf(&s), p.leaving)
+		blocksRemoval := p.lost(&s) && (slices.ContainsFunc(nodesOf(&s), p.leaving) ||
+			activeNodes(p.from) < len(p.from.Map.Nodes()) && p.obs.Leaderless[s.ID] >= p.from.RepairAfter())
 		if s.Slots() == 0 && !p.inMove(s.ID) && (neverStarted || blocksRemoval) {
 			p.removeShard(s.ID)
 		}

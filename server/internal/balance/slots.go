@@ -66,8 +66,7 @@ func (p *planner) awaitsTurn(job *raftfsm.Job) bool {
 	if job.State != raftfsm.JobRunning || job.PlannedAt != 0 {
 		return false
 	}
-	kind := job.Change.Kind
-	return kind == raftfsm.JobReshard || kind == raftfsm.JobMove || kind == raftfsm.JobAddNode && p.needsShards(job.Change)
+	return movesSlots(job.Change) || job.Change.Kind == raftfsm.JobAddNode && p.needsShards(job.Change)
 }
 
 // planTransfers decides which slots a job moves, and creates the shards that they need.
@@ -154,7 +153,8 @@ func (p *planner) stepSlots() {
 			continue
 		}
 		p.reserve(p.shard(t.To), p.obs.Groups[t.From].memoryFor(p.obs.bytesIn(move.Ranges)))
-		p.edits = append(p.edits, func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { return s.WithMove(move) })
+		p.edits = append(p.edits,
+			func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { return s.WithMove(move) })
 	}
 	if len(p.next.Moves)+len(ready) > 0 {
 		p.slotsWait = ""
@@ -180,8 +180,10 @@ func (p *planner) notReady(t shard.SlotMove, ranges []shard.Range) string {
 	if !source.hasOnly(raftfsm.MembersOf(*from)) {
 		return cmp.Or(p.obstacle(from, nil), fmt.Sprintf("shard %d is changing its replicas", t.From))
 	}
-	if len(to.Replicas) < p.replicas || !allVote(to) || !p.obs.Groups[t.To].matches(raftfsm.MembersOf(*to)) {
-		missing, _ := p.changes(to)
+	missing, _ := p.changes(to)
+	movesFirst := len(missing) > 0 && to.Slots() == 0 // while there is nothing to copy
+	whole := len(to.Replicas) >= p.replicas && allVote(to) && p.obs.Groups[t.To].matches(raftfsm.MembersOf(*to))
+	if movesFirst || !whole {
 		return cmp.Or(p.obstacle(to, missing), fmt.Sprintf("the replicas of shard %d are joining", t.To))
 	}
 	memory := source.memoryFor(p.obs.bytesIn(ranges))

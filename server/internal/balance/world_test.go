@@ -170,7 +170,8 @@ func replicasRequest(replicas int) Request {
 }
 
 func moveRequest(from, to uint16, target shard.ID) Request {
-	return Request{Change: raftfsm.Change{Kind: raftfsm.JobMove, Slots: shard.Range{From: from, To: to}, ToShard: target}}
+	slots := shard.Range{From: from, To: to}
+	return Request{Change: raftfsm.Change{Kind: raftfsm.JobMove, Slots: slots, ToShard: target}}
 }
 
 // tick lets the planner take a step, and the cluster follow.
@@ -205,7 +206,7 @@ func (w *world) checkStep(before *raftfsm.ClusterState) {
 		if living(s) < min(living(old), w.state.Replicas()) {
 			w.t.Fatalf("shard %d lost a living voter that it needs: %v, was %v", s.ID, s.Replicas, old.Replicas)
 		}
-		if living(s) > 0 && hasQuorum(raftfsm.MembersOf(old), "", w.alive) && !hasQuorum(raftfsm.MembersOf(s), "", w.alive) {
+		if hasQuorum(raftfsm.MembersOf(old), "", w.alive) && !hasQuorum(raftfsm.MembersOf(s), "", w.alive) {
 			w.t.Fatalf("shard %d lost its quorum: %v, was %v", s.ID, s.Replicas, old.Replicas)
 		}
 		w.copies += len(without(nodesOf(&s), nodesOf(&old)))
@@ -330,7 +331,8 @@ func (w *world) until(what string, done func() bool) {
 	w.t.Helper()
 	for ticks := 0; !done(); ticks++ {
 		if ticks == 3000 {
-			w.t.Fatalf("never: %s\nprogress %+v\nshards %+v\nmeta %+v", what, w.last.Progress, w.state.Map.Shards(), w.state.Meta)
+			w.t.Fatalf("never: %s\nprogress %+v\nshards %+v\nmeta %+v", what, w.last.Progress,
+				w.state.Map.Shards(), w.state.Meta)
 		}
 		w.tick()
 	}
@@ -370,7 +372,8 @@ func (w *world) spread() (replicas, leaders [2]int) {
 		if w.alive(n.ID) {
 			shards := w.state.Map.Shards()
 			held = append(held, countFunc(shards, func(s shard.Shard) bool { return s.Slots() > 0 && holds(&s, n.ID) }))
-			led = append(led, countFunc(shards, func(s shard.Shard) bool { return s.Slots() > 0 && s.Preferred == n.ID }))
+			led = append(led,
+				countFunc(shards, func(s shard.Shard) bool { return s.Slots() > 0 && s.Preferred == n.ID }))
 		}
 	}
 	return [2]int{slices.Min(held), slices.Max(held)}, [2]int{slices.Min(led), slices.Max(led)}

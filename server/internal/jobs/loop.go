@@ -41,7 +41,8 @@ type Service struct {
 
 // New returns the service of a node.
 func New(node *control.Node, log *slog.Logger) *Service {
-	return &Service{node: node, log: log, warnings: rate.Sometimes{Interval: stepTimeout}, observer: &observer{node: node}}
+	return &Service{node: node, log: log, warnings: rate.Sometimes{Interval: stepTimeout},
+		observer: &observer{node: node}}
 }
 
 // Run steps the jobs whenever this node leads the meta group, until ctx ends.

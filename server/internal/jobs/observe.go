@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// A node that did not answer last time gets only silentTimeout, or it would slow every step. Once in patientInterval
-	// it gets the usual time, in case it is merely far away.
+	// A node that did not answer last time gets only silentTimeout, or it would slow every step. Once in
+	// patientInterval it gets the usual time, in case it is merely far away.
 	silentTimeout   = 50 * time.Millisecond
 	patientInterval = 5 * time.Second
 	// gapMax bounds what the time between two observations adds to an absence. This process may have been paused.

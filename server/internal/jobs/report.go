@@ -78,7 +78,7 @@ func (s *Service) encodeJob(state *raftfsm.ClusterState, job *raftfsm.Job) *ostr
 		message.State = ostrakapb.JobState_JOB_STATE_QUEUED
 		return message
 	}
-	// The mean from the job's turn until all is copied. Until the first bytes have arrived, the bandwidth is the best guess.
+	// The mean from the job's turn until all is copied. Before the first bytes, the bandwidth is the best guess.
 	rate := float64(state.BytesPerSecond())
 	if elapsed := cmp.Or(job.PlacedAt, until) - max(job.StartedAt, job.PlannedAt); elapsed > 0 && done.Bytes > 0 {
 		rate = float64(done.Bytes) * 1000 / float64(elapsed)

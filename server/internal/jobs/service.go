@@ -69,7 +69,8 @@ func (s *Service) Change(ctx context.Context, r *ostrakapb.ChangeRequest) (*ostr
 			return s.start(ctx, meta, state, request, r.GetDryRun())
 		},
 		func(leader ostrakapb.ClusterClient) (*ostrakapb.ChangeResponse, error) {
-			return leader.Change(ctx, &ostrakapb.ChangeRequest{Forwarded: true, DryRun: r.GetDryRun(), Change: r.Change})
+			return leader.Change(ctx,
+				&ostrakapb.ChangeRequest{Forwarded: true, DryRun: r.GetDryRun(), Change: r.Change})
 		})
 }
 
@@ -78,8 +79,9 @@ func parseChange(r *ostrakapb.ChangeRequest) (raftfsm.Change, error) {
 	switch c := r.GetChange().(type) {
 	case *ostrakapb.ChangeRequest_AddNode:
 		add := c.AddNode
-		return raftfsm.Change{Kind: raftfsm.JobAddNode, Node: shard.NodeID(add.GetId()), KeepShards: add.GetKeepShards()},
-			cmp.Or(asField("id", identity.CheckNodeID(add.GetId())), asField("zone", identity.CheckZone(add.GetZone())),
+		id := add.GetId()
+		return raftfsm.Change{Kind: raftfsm.JobAddNode, Node: shard.NodeID(id), KeepShards: add.GetKeepShards()},
+			cmp.Or(asField("id", identity.CheckNodeID(id)), asField("zone", identity.CheckZone(add.GetZone())),
 				asField("address", identity.CheckReachable("address", add.GetAddress())))
 	case *ostrakapb.ChangeRequest_RemoveNode:
 		id := c.RemoveNode.GetId()
@@ -117,8 +119,8 @@ func (s *Service) probe(ctx context.Context, state *raftfsm.ClusterState, add *o
 	request *balance.Request) error {
 	if member, ok := state.Map.Node(request.Change.Node); ok {
 		if request.Node = member; !s.node.Reaches(ctx, add.GetAddress(), member) {
-			return balance.RefusedError(fmt.Sprintf("the cluster already has a node %s, at %s: give the new node another "+
-				"ID, or first run `ostraka cluster remove-node %[1]s`", member.ID, member.Address))
+			return balance.RefusedError(fmt.Sprintf("the cluster already has a node %s, at %s: give the new node "+
+				"another ID, or first run `ostraka cluster remove-node %[1]s`", member.ID, member.Address))
 		}
 		return nil
 	}
@@ -224,7 +226,8 @@ func withBalancing(settings raftfsm.Settings, r *ostrakapb.SetBalancingRequest) 
 	}
 	if ms := r.GetRepairAfterMs(); r.RepairAfterMs != nil {
 		if ms < balance.DownAfter.Milliseconds() || ms > repairAfterMax.Milliseconds() {
-			return settings, reqerr.Field("repair_after_ms", fmt.Sprintf("must be between %v and a year", balance.DownAfter))
+			return settings, reqerr.Field("repair_after_ms",
+				fmt.Sprintf("must be between %v and a year", balance.DownAfter))
 		}
 		settings.RepairAfter = time.Duration(ms) * time.Millisecond
 	}
