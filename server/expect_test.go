@@ -93,6 +93,9 @@ func TestExpectFormsAtMostOneCluster(t *testing.T) {
 		{"a node that nobody names", 2, []string{"23", "23", "23"}, "-AA"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if testing.Short() && len(test.lists) > 3 {
+				t.Skip("many nodes")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				c := expecting(t, test.expect, test.lists...)
 				for i := range test.lists {
@@ -165,6 +168,9 @@ func TestExpectYieldsToAClusterThatMissesTheNode(t *testing.T) {
 // A bootstrap has six steps: each of three nodes stores the plan, then each starts. All crash after one of them.
 func TestExpectFinishesAnInterruptedBootstrap(t *testing.T) {
 	for steps := 1; steps < 6; steps++ {
+		if testing.Short() && steps != 4 {
+			continue
+		}
 		t.Run(fmt.Sprint(steps, " steps"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
