@@ -154,6 +154,9 @@ func (s *scheduler) relieve(l *life, m *shardMachine, policy Eviction, surplus i
 	ctx, cancel := context.WithTimeout(s.ctx, evictBeats*memoryBeat)
 	defer cancel()
 	surplus -= s.reapFirst(ctx, l, m, surplus)
+	if policy != EvictNone && s.holdsCopies() && l.pressed() == nil {
+		return // the move aborts at this mark, and frees its copy
+	}
 	for policy != EvictNone && surplus > 0 && ctx.Err() == nil {
 		freed, keys := s.evictSlice(ctx, l, m.Store(), policy, surplus)
 		if keys == 0 {

@@ -144,22 +144,27 @@ func (l *life) submitPressed(writes []*Write, why *MemoryError) (accepted int, e
 	return len(writes), nil
 }
 
-// writable returns the life of a replica that leads, is ready, and whose disk has room, as have those of enough others.
+// writable returns the current life if it takes writes.
 func (g *Group) writable() (*life, error) {
 	l, _, err := g.life()
 	if err != nil {
 		return nil, err
 	}
+	return l, l.writable()
+}
+
+// writable returns nil if this replica leads and is ready, and its disk and those of a majority have space.
+func (l *life) writable() error {
 	if _, err := l.leading(); err != nil {
-		return nil, err
+		return err
 	}
 	if err := l.stores.Log.Full(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoSpace, err)
+		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
 	if l.crowded.Load() {
-		return nil, errCrowded
+		return errCrowded
 	}
-	return l, nil
+	return nil
 }
 
 // errCrowded: see lacksRoom.

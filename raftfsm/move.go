@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
@@ -54,6 +55,19 @@ func (g *Group) SlotsState() SlotsState {
 	return m.Move().Slots
 }
 
+// holdsCopies reports whether keys may be in memory twice because of a move.
+func (s *scheduler) holdsCopies() bool {
+	if c := s.cluster.Load(); c != nil {
+		if state := (*c).State(); state != nil && len(state.Moves) > 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.host.Groups(), func(g *Group) bool {
+		_, m, err := g.life()
+		return err == nil && m.Store().HiddenStats().Bytes > 0
+	})
+}
+
 // dropKeys is how many keys one entry frees, unless a single slot has more. Writes wait behind it.
 const dropKeys = 2048
 
@@ -65,13 +79,17 @@ func (s *scheduler) moves() {
 	}
 	for _, g := range s.host.Groups() {
 		l, machine, err := g.life()
-		if err != nil || l.leads.Load() == nil {
+		if err != nil || l.leads.Load() == nil || l.moving.Load() {
 			continue
 		}
-		m := &mover{life: l, machine: machine, cluster: *cluster, peers: *peers}
-		if m.due() == nil || !l.moving.CompareAndSwap(false, true) {
+		if l.mover == nil {
+			l.mover = &mover{life: l, machine: machine, cluster: *cluster, peers: *peers}
+		}
+		m := l.mover
+		if m.due() == nil {
 			continue
 		}
+		l.moving.Store(true)
 		s.jobs.Go(func() {
 			err := m.run(l.ctx)
 			l.moving.Store(false)
@@ -84,13 +102,14 @@ func (s *scheduler) moves() {
 	}
 }
 
-// mover does one leader's part in moves. It belongs to one goroutine.
+// mover does one leader's part in moves. It belongs to its goroutine while life.moving is set, and otherwise to the
+// scheduler's job.
 type mover struct {
 	life    *life
 	machine *shardMachine
 	cluster Cluster
 	peers   MovePeers
-	// targetLeader is the node that is tried first.
+	// targetLeader is the node that is asked next. It is kept, so that a silent node is not asked first each time.
 	targetLeader shard.NodeID
 	// fencedAt is when this leader proposed the fence of its latest move, by the host's clock; 0: it did not.
 	fencedAt time.Duration
@@ -215,16 +234,19 @@ const (
 
 // send has the target's leader commit a step. It retries until the step is applied or refused, or ctx ends.
 func (m *mover) send(ctx context.Context, target shard.ID, step *shardstate.Step) (store.Version, error) {
-	data := step.Encode()
-	pause := moveRetryPause
-	for attempt := 0; ; attempt++ {
+	for pause := moveRetryPause; ; pause = min(2*pause, moveRetryPauseMax) {
 		described, ok := m.cluster.State().Map.Shard(target)
 		if !ok {
 			return 0, fmt.Errorf("%w: shard %d does not exist", ErrMoveRefused, target)
 		}
-		if attempt == 0 && m.targetLeader == "" {
+		at := slices.IndexFunc(described.Replicas, func(r shard.Replica) bool { return r.Node == m.targetLeader })
+		if at < 0 {
 			m.targetLeader = described.Preferred
 		}
+		if step.Kind == shardstate.StepOpen {
+			step.Time = m.life.now() // its age when it is logged is added to every deadline
+		}
+		data := step.Encode()
 		asked, cancel := context.WithTimeout(ctx, m.stepTimeout(len(data)))
 		version, err := m.peers.MoveStep(asked, m.targetLeader, target, data)
 		cancel()
@@ -234,12 +256,11 @@ func (m *mover) send(ctx context.Context, target shard.ID, step *shardstate.Step
 		if redirect, ok := errors.AsType[*NotLeaderError](err); ok && redirect.Leader != "" {
 			m.targetLeader = redirect.Leader
 		} else {
-			m.targetLeader = described.Replicas[attempt%len(described.Replicas)].Node
+			m.targetLeader = described.Replicas[(at+1)%len(described.Replicas)].Node
 		}
 		if sleep(ctx, pause) != nil {
 			return 0, fmt.Errorf("shard %d did not answer in time: %w", target, err)
 		}
-		pause = min(2*pause, moveRetryPauseMax)
 	}
 }
 

@@ -536,14 +536,41 @@ func TestMoveKeepsToItsBandwidthAndCanBeCancelled(t *testing.T) {
 	})
 }
 
-func TestMoveStopsBelowTheMemoryLimit(t *testing.T) {
+func TestMoveStopsBelowTheMemoryLimitAndEvictsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMoveTest(t, func(cfg *Config) { cfg.MaxMemory = 2 << 20 })
-		for i := range 12 {
+		const keys = 24
+		c := newMoveTest(t, func(cfg *Config) { cfg.MaxMemory = 4 << 20 })
+		c.mu.Lock()
+		evicting := *c.state
+		evicting.Eviction, c.state = EvictLRU, &evicting
+		c.mu.Unlock()
+		for i := range keys {
 			c.write(setTo(fmt.Sprint("{b}", i), strings.Repeat("x", 100<<10)))
 		}
-		if result := c.await(c.plan(Move{BytesPerSecond: 1 << 20})); !strings.Contains(result.Aborted, "memory limit") {
+		if result := c.await(c.plan(Move{BytesPerSecond: 256 << 10})); !strings.Contains(result.Aborted, "memory limit") {
 			t.Errorf("the move ended with %+v", result)
+		}
+		if left := c.converged(c.owner()); left != keys {
+			t.Errorf("%d of %d keys are left", left, keys)
+		}
+	})
+}
+
+func TestSlowTargetDoesNotLengthenTheFence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var fenced atomic.Int64
+		c := newMoveTest(t, func(cfg *Config) { cfg.OnMove = func(_ MoveResult, d time.Duration) { fenced.Store(int64(d)) } })
+		c.write(setTo("{b}k", "v"))
+		answers := time.Now().Add(3 * time.Second)
+		c.setHook(func(context.Context, moveCall) error {
+			if time.Now().Before(answers) {
+				return errors.New("no answer")
+			}
+			return nil
+		})
+		c.mustMove(Move{})
+		if d := time.Duration(fenced.Load()); d > 10*time.Millisecond {
+			t.Errorf("the slot was fenced for %s", d)
 		}
 	})
 }

@@ -77,9 +77,10 @@ type life struct {
 	voters            atomic.Pointer[voterList]
 	fresh             freshness
 	expiring          atomic.Pointer[chan struct{}] // closed when the tick that Read.logExpiry has on its way was answered; nil: there is none
-	moving            atomic.Bool                   // a mover runs
-	copied            atomic.Pointer[MoveProgress]  // of the copy that it is making
-	snapshotCopy      atomic.Pointer[snapshotCopy]  // the latest that was sent to a new replica
+	mover             *mover
+	moving            atomic.Bool                  // mover runs
+	copied            atomic.Pointer[MoveProgress] // of the copy that it is making
+	snapshotCopy      atomic.Pointer[snapshotCopy] // the latest that was sent to a new replica
 	agreed            agreement
 	recall            recall
 	odd               sync.Map   // ReplicaID → string: replicas that this leader found to be odd, and why

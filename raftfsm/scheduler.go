@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -298,6 +299,7 @@ func (s *scheduler) balance() {
 	met, peers := s.met, s.host.cfg.Transport.Stats()
 	s.met = peers
 	now := s.host.cfg.Clock.Monotonic()
+	maps.DeleteFunc(s.moveAfter, func(_ *Group, after time.Duration) bool { return after <= now })
 	for node, p := range peers {
 		if p.DiskFull {
 			s.wasFull[node] = now

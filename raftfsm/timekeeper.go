@@ -60,7 +60,7 @@ func (g *Group) startClock(ctx context.Context, l *life, lead *leadTerm) error {
 	clock.last = cmp.Or(clock.last, wall.earliest) // a new shard has no time yet
 	before, known := m.timeAt(clock.last, wall)
 	after := before.stepped(wall)
-	_, expiring := m.Store().NextExpiry()
+	expiring := m.hasTTLs()
 	if gap := before.gap(wall); gap > store.Time(h.cfg.ClockStepMax.Milliseconds()) {
 		if expiring {
 			clock.held = duration(gap)
@@ -83,6 +83,9 @@ func (g *Group) startClock(ctx context.Context, l *life, lead *leadTerm) error {
 	}
 	return nil
 }
+
+// hasTTLs reports whether a step of shard time could expire a key, also one in a slot that is moving.
+func (m *shardMachine) hasTTLs() bool { return m.Store().Stats().Expiring > 0 }
 
 // timeAt pairs a shard time with the shard's offset. A shard without one gets the first, and known is false.
 func (m *shardMachine) timeAt(now store.Time, wall wallTime) (t shardTime, known bool) {
@@ -176,7 +179,7 @@ func (l *life) checkClock(ctx context.Context, samples clockSamples, decision Cl
 	}
 	before, known := m.timeAt(now, wall)
 	after := before.rebased(wall)
-	_, expiring := m.Store().NextExpiry()
+	expiring := m.hasTTLs()
 	switch {
 	case !known:
 		after = before

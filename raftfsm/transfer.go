@@ -27,7 +27,7 @@ var errMoveCancelled = errors.New("cancelled")
 
 // transfer begins a move, and ends with its Release or Abort in the source's log.
 func (m *mover) transfer(ctx context.Context, move Move) error {
-	m.targetLeader, m.fencedAt = "", 0
+	m.fencedAt = 0
 	begin := &shardstate.Step{Kind: shardstate.StepBegin, Move: move.ID, Peer: move.To, Ranges: move.Ranges}
 	if _, err := m.life.commitStep(ctx, begin); err != nil {
 		return err
@@ -64,8 +64,7 @@ func (t *transfer) copy(ctx context.Context) error {
 	if err := t.check(); err != nil {
 		return err
 	}
-	open := &shardstate.Step{Kind: shardstate.StepOpen, Move: t.move.ID, Peer: t.move.From, Ranges: t.move.Ranges,
-		Time: t.life.now()}
+	open := &shardstate.Step{Kind: shardstate.StepOpen, Move: t.move.ID, Peer: t.move.From, Ranges: t.move.Ranges}
 	if _, err := t.sendWithin(ctx, copyElections, open); err != nil {
 		return err
 	}
@@ -103,14 +102,17 @@ func (t *transfer) check() error {
 	return nil
 }
 
-// mayMove returns nil if this replica leads, and its shard's time is not in question.
+// mayMove returns nil if this replica takes writes, and its shard's time is not in question. A move stops as early as
+// writes do on a full disk, so that the steps that end it still find room.
 func (l *life) mayMove() error {
-	lead, err := l.leading()
-	if err == nil && lead.clock.Load().held > 0 {
+	if err := l.writable(); err != nil {
+		return err
+	}
+	if lead := l.leads.Load(); lead != nil && lead.clock.Load().held > 0 {
 		return fmt.Errorf("%w: shard %d waits for `ostraka cluster clock accept` or `ostraka cluster clock ignore`",
 			ErrMoveRefused, l.replica.group)
 	}
-	return err
+	return nil
 }
 
 // throttle waits until a chunk that began at a time has taken as long as the move's bandwidth requires.
