@@ -19,10 +19,11 @@ import (
 type testSource struct {
 	store   *store.Store
 	history *store.History
+	ended   chan struct{}
 }
 
 func (s testSource) Changes() (raftfsm.Changes, error) {
-	return raftfsm.Changes{History: s.history}, nil
+	return raftfsm.Changes{History: s.history, Ended: s.ended}, nil
 }
 func (s testSource) Leader() shard.NodeID { return "n1" }
 
@@ -35,7 +36,7 @@ func (s testSource) write() {
 
 func open(t *testing.T) (*Stream, testSource) {
 	t.Helper()
-	source := testSource{store.New(store.DefaultLimits()), store.NewHistory(1 << 20)}
+	source := testSource{store.New(store.DefaultLimits()), store.NewHistory(1 << 20), make(chan struct{})}
 	source.store.Own(0)
 	source.store.KeepHistory(source.history)
 	hubs := NewHubs(Limits{WatchesMax: 1 << 16, BytesMax: 64 << 20}, func(f func()) { go f() })
@@ -46,15 +47,21 @@ func open(t *testing.T) (*Stream, testSource) {
 	return s, source
 }
 
-// versionSink records the versions of the changes that it gets.
-type versionSink struct{ versions []store.Version }
+// versionSink records the versions of the changes that it gets, and the last progress.
+type versionSink struct {
+	versions []store.Version
+	progress Progress
+}
 
 func (s *versionSink) Change(_ uint64, c *store.Change) {
 	s.versions = append(s.versions, c.Position.Version)
 }
-func (s *versionSink) End(End)                 {}
-func (s *versionSink) Flush() error            { return nil }
-func (s *versionSink) Progress(Progress) error { return nil }
+func (s *versionSink) End(End)      {}
+func (s *versionSink) Flush() error { return nil }
+func (s *versionSink) Progress(p Progress) error {
+	s.progress = p
+	return nil
+}
 
 func TestWatchWithoutCreditHoldsABoundedQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -133,4 +140,25 @@ func TestCancelledWatchesLeaveNothing(t *testing.T) {
 	if n := len(s.ready); n > BacklogMax {
 		t.Errorf("%d of %d cancelled watches still wait for their turn", n, watches)
 	}
+}
+
+// The next replica may have no history before this one's last changes.
+func TestStoppedReplicaSendsItsLastChangesAndPosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, source := open(t)
+		defer s.Close()
+		if err := errors.Join(s.Create(Spec{Number: 1, Credit: 1000}), s.Create(Spec{Number: 2, Start: []byte("z")})); err != nil {
+			t.Fatal(err)
+		}
+		source.write()
+		source.write()
+		close(source.ended)
+		synctest.Wait()
+		var sink versionSink
+		err := s.Run(t.Context(), &sink, nil)
+		if p := sink.progress; !errors.Is(err, raftfsm.ErrStopped) || len(sink.versions) != 2 ||
+			p.Position.Version != 2 || len(p.Except) > 0 {
+			t.Errorf("got versions %v, then %+v and %v", sink.versions, p, err)
+		}
+	})
 }
