@@ -40,13 +40,13 @@ func (h *Host) SetVerifyPeers(p VerifyPeers) { h.verifier.peers.Store(&p) }
 // Verification is what came of a look at some slots of a shard.
 type Verification struct {
 	Shard shard.ID
-	// Slots [From, To) were looked at, of which the shard holds Slots, hidden ones included; More: there are others behind.
+	// Slots [From, To) were looked at, of which the shard serves Slots; More: there are others behind.
 	From, To uint16
 	Slots    int
 	More     bool
 	// Index of the log at which they were compared.
 	Index uint64
-	// Keys and Bytes are the leader's.
+	// Keys and Bytes are the leader's, in the slots that it serves. Hidden ones are compared but not counted.
 	Keys, Bytes int64
 	Replicas    []VerifiedReplica
 	Differences []Difference
@@ -143,7 +143,7 @@ func (h *Host) Verify(ctx context.Context, group shard.ID, from uint16, asked bo
 	}
 	cfg := h.cfg.Verify
 	to, slots, sum := m.Store().Extent(from, cfg.SlotsMax, cfg.KeysMax, cfg.BytesMax)
-	if slots == 0 {
+	if slots == 0 && len(m.Store().HiddenSlots()) == 0 {
 		result := &Verification{Shard: group, From: from, To: store.SlotCount}
 		h.verifier.note(result) // it ends the alarms of slots that have moved away
 		return result, nil

@@ -31,7 +31,8 @@ type withoutFence struct{ VerifyPeers }
 
 func (withoutFence) Fence(context.Context, shard.ID, Member, string) error { return nil }
 
-// While both shards hide a slot, their sound replicas agree on it, and one that serves it does not.
+// While both shards hide a slot, neither counts its keys, their sound replicas agree on it,
+// and one that serves it does not.
 func TestVerifyCoversHiddenSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, verify := newVerifiedMoveTest(t)
@@ -46,7 +47,7 @@ func TestVerifyCoversHiddenSlots(t *testing.T) {
 		id := c.plan(Move{})
 		<-released
 		for _, group := range c.shards {
-			if v := verify(group); v.From != uint16(movedSlot) || v.Keys == 0 || len(v.Differences) > 0 {
+			if v := verify(group); v.Keys != 0 || len(v.Differences) > 0 {
 				t.Errorf("shard %d: %+v", group, v)
 			}
 			_, odd, _ := c.follower(group).group(group).life()

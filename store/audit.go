@@ -133,22 +133,27 @@ func (v *View) sound(slot uint16, ref arena.Ref, cells arena.Reader) (record, bo
 	return r, true
 }
 
-// Extent returns the end of a run of slots from slot from on that is worth one audit: of at most slotsMax slots, keysMax keys and
-// bytesMax bytes, but one slot at least; how many of them are owned or hidden, and what they hold together. No slots: none is left.
+// Extent returns the end of a run of slots from slot from on that is worth one audit: of at most slotsMax slots,
+// keysMax keys and bytesMax bytes, but one slot at least. Hidden slots count towards these bounds. slots and sum are of
+// the owned ones alone, so that a slot which is moving counts in one store.
 func (s *Store) Extent(from uint16, slotsMax int, keysMax, bytesMax int64) (to uint16, slots int, sum Stats) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	var held int
+	var all Stats
 	for slot := from; slot < SlotCount; slot++ {
 		t := s.tables.of(slot)
 		if t == nil {
 			continue
 		}
-		if slots > 0 && (slots == slotsMax || sum.Keys+t.stats.Keys > keysMax || sum.Bytes+t.stats.Bytes > bytesMax) {
+		if all = all.plus(t.stats); held > 0 && (held == slotsMax || all.Keys > keysMax || all.Bytes > bytesMax) {
 			return slot, slots, sum
 		}
-		slots++
-		sum.Keys += t.stats.Keys
-		sum.Bytes += t.stats.Bytes
+		if held++; s.owned.has(slot) {
+			slots++
+			sum.Keys += t.stats.Keys
+			sum.Bytes += t.stats.Bytes
+		}
 	}
 	return SlotCount, slots, sum
 }
