@@ -21,6 +21,7 @@ type badBuild struct {
 	name   string
 	faults []string
 	server []string
+	moving bool
 }
 
 var badBuilds = []badBuild{
@@ -33,6 +34,8 @@ var badBuilds = []badBuild{
 	{name: "apply-order", faults: []string{"kill-one"}},
 	{name: "snapshot-key", faults: []string{"kill-one", "kill-all"}, server: []string{"--snapshot-log-bytes", "100000"}},
 	{name: "retry-table", faults: []string{"kill-leader", "pause-leader", "kill-all"}},
+	{name: "fence", faults: []string{"kill-leader"}, moving: true},
+	{name: "no-marker", faults: []string{"kill-leader"}, moving: true},
 }
 
 var errNotCaught = errors.New("not caught")
@@ -43,7 +46,7 @@ const good = "good"
 // buildNamed returns a bad build; or the good one, with all faults that strike the bad ones: what catches those must
 // not catch it.
 func buildNamed(name string) (badBuild, error) {
-	whole := badBuild{name: good}
+	whole := badBuild{name: good, moving: true}
 	for _, bad := range badBuilds {
 		if bad.name == name {
 			return bad, nil
@@ -123,6 +126,7 @@ func catch(ctx context.Context, opts options, bad badBuild) (after time.Duration
 	defer os.Unsetenv("OSTRAKA_KNOWN_BAD")
 	began := time.Now()
 	opts.only, opts.untilBad, opts.ledger = bad.faults, true, ""
+	opts.moving = bad.moving
 	opts.server = slices.Concat(opts.server, bad.server)
 	log, err := os.Create(filepath.Join(opts.dir, "torture.log"))
 	if err != nil {

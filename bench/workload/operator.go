@@ -222,9 +222,16 @@ func (o *Operator) judge(job client.Job) {
 // AtRest is for a cluster whose faults have ended. It pauses KeepMoving, restores the number of replicas, waits until
 // every job has ended and every slot has one owner, and updates the Members. Then it calls look, unless that is nil.
 func (o *Operator) AtRest(ctx context.Context, look func()) error {
+	waiting, cancel := context.WithTimeout(ctx, restMax)
+	defer cancel()
+	// Moves go on beside the jobs that faults have started. What goes wrong here, checkRest finds again.
+	jobs, _ := o.admin.Jobs(waiting)
+	for _, job := range jobs {
+		_, _ = o.admin.WaitJob(waiting, job, nil)
+	}
 	o.rest.begin()
 	defer o.rest.end()
-	waiting, cancel := context.WithTimeout(ctx, restMax)
+	waiting, cancel = context.WithTimeout(ctx, restMax)
 	defer cancel()
 	for why := errors.New("no answer"); ; pauseFor(waiting, restPoll) {
 		err := o.WithAdmin(func(admin *client.Admin) error { return o.checkRest(waiting, admin) })

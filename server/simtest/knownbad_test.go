@@ -15,16 +15,22 @@ var selftest = flag.String("selftest", "", "known-bad builds that must be caught
 
 // badBuilds are switches of package knownbad, and the faults under which each must be caught: the same ones as in bench/torture, but for
 // confirmation. That shows when a process was paused or its clock is slow, which a bubble can't do; the stale-leader of here did not show it.
-var badBuilds = []struct{ name, faults string }{
-	{"sync", "power-cut-majority,power-cut-all"},
-	{"follower-gate", "power-cut-majority,power-cut-all,disks-slow"},
-	{"leader-gate", "power-cut-majority,power-cut-all,disks-slow"},
-	{"vote", "kill-all,kill-majority,kill-leader,slow-links"},
-	{"quorum", "leader-refused"},
-	{"apply-order", "kill-one"},
-	{"snapshot-key", "kill-one,kill-all"},
-	{"retry-table", "kill-leader,loss,isolate-leader"},
-	{"downtime", "kill-all"},
+var badBuilds = []struct {
+	name, faults string
+	moving       bool
+}{
+	{name: "sync", faults: "power-cut-majority,power-cut-all"},
+	{name: "follower-gate", faults: "power-cut-majority,power-cut-all,disks-slow"},
+	{name: "leader-gate", faults: "power-cut-majority,power-cut-all,disks-slow"},
+	{name: "vote", faults: "kill-all,kill-majority,kill-leader,slow-links"},
+	{name: "quorum", faults: "leader-refused"},
+	{name: "apply-order", faults: "kill-one"},
+	{name: "snapshot-key", faults: "kill-one,kill-all"},
+	{name: "retry-table", faults: "kill-leader,loss,isolate-leader"},
+	{name: "downtime", faults: "kill-all"},
+	{name: "fence", faults: "kill-leader,leader-refused", moving: true},
+	{name: "release", faults: "kill-leader,leader-refused", moving: true},
+	{name: "no-marker", faults: "kill-leader,leader-refused", moving: true},
 }
 
 // TestKnownBadBuilds is make sim-selftest: simulations that pass such a build are worth nothing.
@@ -38,7 +44,8 @@ func TestKnownBadBuilds(t *testing.T) {
 			continue
 		}
 		began := time.Now()
-		passed, out := binary.Run(bad.name, []string{"TestSimulations"}, fmt.Sprintf("-minutes=%g", max(*minutes, 3)), "-seed=1", "-only="+bad.faults)
+		passed, out := binary.Run(bad.name, []string{"TestSimulations"}, fmt.Sprintf("-minutes=%g", max(*minutes, 3)), "-seed=1",
+			"-only="+bad.faults, fmt.Sprint("-moving=", bad.moving), "-move-pause=200ms")
 		if passed {
 			t.Errorf("%s was not caught in %s", bad.name, time.Since(began))
 			continue
