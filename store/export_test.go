@@ -151,6 +151,13 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 	return nil
 }
 
+// ChecksumOf is what an item adds to a checksum.
+func ChecksumOf(item Item) uint64 {
+	var r record
+	r.fill(0, &item)
+	return r.checksum()
+}
+
 // BoundsBytes is what a view holds of what it was asked for.
 func (v *RangeView) BoundsBytes() int { return cap(v.next) + cap(v.to) }
 

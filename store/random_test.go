@@ -354,12 +354,12 @@ func (m *machine) checkKeys(t *rapid.T) {
 	}
 }
 
-// checkStats compares figures with the model, and the checksum with that of a store built from nothing.
+// checkStats compares figures with the model, and the checksum with one that is computed from nothing.
 func (m *machine) checkStats(t *rapid.T) {
 	var sum store.Stats
 	for slot := range uint16(randomSlots) {
 		got, want := m.store.SlotStats(slot), m.model.slotStats(slot)
-		want.Checksum = m.model.checksum(t, slot)
+		want.Checksum = m.model.checksum(slot)
 		if got != want {
 			t.Fatalf("slot %d: %+v, want %+v", slot, got, want)
 		}
@@ -370,19 +370,12 @@ func (m *machine) checkStats(t *rapid.T) {
 	}
 }
 
-func (m *model) checksum(t *rapid.T, slot uint16) uint64 {
-	b := store.NewBuilder(m.limits)
-	b.Hide(slot)
+func (m *model) checksum(slot uint16) (sum uint64) {
 	for key, item := range m.held(slot) {
-		if err := b.Put(slot, store.Item{Key: []byte(key), Value: []byte(item.value), Version: item.version, ExpiresAt: item.expiresAt, Lease: []byte(item.lease)}); err != nil {
-			t.Fatal(err)
-		}
+		sum += store.ChecksumOf(store.Item{Key: []byte(key), Value: []byte(item.value), Version: item.version,
+			ExpiresAt: item.expiresAt, Lease: []byte(item.lease)})
 	}
-	s, err := b.Finish(m.version, m.time)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s.Checksum()
+	return sum
 }
 
 // TestReplicasAgree feeds two stores the same log. One of them is frozen and read all the time, and both are read; neither
