@@ -246,8 +246,8 @@ func (w *Watch) pop() (change Change, found bool, err error) {
 }
 
 func changeOf(m *ostrakapb.Change) Change {
-	c := Change{Kind: ChangeKind(m.GetKind()), Key: m.GetKey(), Value: m.GetValue(), Version: m.GetPosition().GetVersion(),
-		Time: time.UnixMilli(m.GetTimeMs()), TTL: fromMillis(m.GetTtlMs())}
+	c := Change{Kind: ChangeKind(m.GetKind()), Key: m.GetKey(), Value: m.GetValue(),
+		Version: m.GetPosition().GetVersion(), Time: time.UnixMilli(m.GetTimeMs()), TTL: fromMillis(m.GetTtlMs())}
 	if m.GetExisted() {
 		c.Previous = &Value{Value: m.GetPrevious(), Version: m.GetPreviousVersion()}
 	}
@@ -280,7 +280,8 @@ func (w *Watch) failLocked(err error) {
 		w.err = err
 	}
 	if errors.Is(err, ErrClosed) { // frees the changes, and keeps the token
-		w.merger = ostrakapb.NewWatchMerger(w.c.routes.Load().m, w.keys.Start, w.keys.End, w.merger.Cut(), w.releaseLocked)
+		m := w.c.routes.Load().m
+		w.merger = ostrakapb.NewWatchMerger(m, w.keys.Start, w.keys.End, w.merger.Cut(), w.releaseLocked)
 	}
 	w.stopLocked()
 	signal(w.arrived)

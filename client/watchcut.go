@@ -51,7 +51,7 @@ func (c *Client) cutNow(ctx context.Context, keys KeyRange) (watchCut, error) {
 			asking.Go(func() error {
 				call := c.newPositionCall("watch", id, nil)
 				err := call.do(ctx, call)
-				if c.routes.Load().shards[id] == nil { // merged away: the next round asks the shards that took its slots
+				if c.routes.Load().shards[id] == nil { // merged away: the next round asks who has its slots
 					return nil
 				}
 				mu.Lock()
@@ -78,7 +78,8 @@ func (c *Client) cutAfter(ctx context.Context, keys KeyRange, token Token) (watc
 		}
 		c.refresh(ctx) // the shard is newer than the map, or has been merged away
 		if c.routes.Load().shards[id] == nil && c.level.Load() < movesLevel {
-			return nil, &InvalidError{Field: "token", Message: fmt.Sprintf("it names shard %d, which does not exist", id)}
+			return nil, &InvalidError{Field: "token",
+				Message: fmt.Sprintf("it names shard %d, which does not exist", id)}
 		}
 		break
 	}

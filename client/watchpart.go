@@ -21,7 +21,7 @@ type watchPart struct {
 	// sink takes the changes of a near cache's watch, without values. A nil change means that there is none up to the
 	// position. It is called with watch.mu held.
 	sink func(c *ostrakapb.Change, at position)
-	// create is the number of the create that told the feed's stream of the part; 0: none yet. Guarded by the feed's mu.
+	// create numbers the create that told the feed's stream of the part; 0: none yet. Guarded by the feed's mu.
 	create uint64
 
 	// Guarded by watch.mu.
@@ -80,7 +80,8 @@ func (w *Watch) updatePartsLocked() {
 	shards := w.merger.Shards()
 	if w.sinks {
 		m := w.c.routes.Load().m
-		if len(shards) != len(w.parts) || slices.ContainsFunc(shards, func(id shard.ID) bool { return !w.parts[id].current(m) }) {
+		moved := func(id shard.ID) bool { return !w.parts[id].current(m) }
+		if len(shards) != len(w.parts) || slices.ContainsFunc(shards, moved) {
 			w.failLocked(errSlotsMoved)
 		}
 		return

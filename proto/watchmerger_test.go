@@ -141,8 +141,9 @@ func (w *modelWatch) step() bool {
 	}
 	for _, id := range w.shards {
 		log := w.cluster.logs[id]
-		if i := slices.IndexFunc(log, func(c *Change) bool { return c.Position.Value().After(w.Received(id)) }); i >= 0 {
-			possible = append(possible, func() { w.send(id, log[max(i-w.cluster.random.IntN(2), 0)]) }) // or a duplicate
+		i := slices.IndexFunc(log, func(c *Change) bool { return c.Position.Value().After(w.Received(id)) })
+		if i >= 0 { // the next change, or a duplicate
+			possible = append(possible, func() { w.send(id, log[max(i-w.cluster.random.IntN(2), 0)]) })
 		}
 	}
 	if len(possible) > 0 {
@@ -172,7 +173,11 @@ func (w *modelWatch) check(prefix bool) error {
 		if w.key != "" && key != w.key {
 			want = nil
 		}
-		if got := w.got[key]; !slices.Equal(got, want) && !(prefix && len(got) < len(want) && slices.Equal(got, want[:len(got)])) {
+		got := w.got[key]
+		if prefix {
+			want = want[:min(len(got), len(want))]
+		}
+		if !slices.Equal(got, want) {
 			return fmt.Errorf("key %s: got versions %v, want %v", key, got, want)
 		}
 	}
@@ -237,7 +242,9 @@ func TestWatchAfterShardsHaveLeftTheMap(t *testing.T) {
 		dropped := c.dropEmptyShards()
 		for _, from := range tokens {
 			w := c.watch(key, c.newest(), from.cut, from.got).finish()
-			needed := slices.ContainsFunc(dropped, func(s shard.Shard) bool { return from.cut[s.ID].Version < s.SlotsVersion })
+			needed := slices.ContainsFunc(dropped, func(s shard.Shard) bool {
+				return from.cut[s.ID].Version < s.SlotsVersion
+			})
 			if err := w.check(w.lost); err != nil || key == "" && w.lost != needed {
 				return fmt.Errorf("from %v: lost: %v, needs a dropped shard: %v: %v", from.cut, w.lost, needed, err)
 			}
@@ -284,7 +291,8 @@ func TestWatchRestartIsConsistent(t *testing.T) {
 
 func TestCutAsksAgainForShardsThatHaveMoved(t *testing.T) {
 	c := &modelCluster{logs: make(map[shard.ID][]*Change), versions: map[shard.ID]uint64{1: 10, 2: 20}}
-	c.publish(modelShard(1, shard.Range{To: 9000}), modelShard(2, shard.Range{From: 9000, To: shard.SlotCount}), modelShard(3))
+	c.publish(modelShard(1, shard.Range{To: 9000}), modelShard(2, shard.Range{From: 9000, To: shard.SlotCount}),
+		modelShard(3))
 	cut := make(WatchCut)
 	want := func(key string, ids ...shard.ID) {
 		t.Helper()
@@ -314,7 +322,8 @@ func TestWatchTokens(t *testing.T) {
 	// Written by the first release for cluster c1.
 	const released = "AVloSrUHf6IIAQEAAoCAgICAgICAgAEBAwABgAIHCVRHgIc"
 	want := WatchCut{1: AfterVersion(1), 2: {1 << 63, 0}, 3: {}, 256: {7, 8}}
-	if got, err := ParseWatchToken(released, "c1"); err != nil || !maps.Equal(got, want) || want.Token("c1") != released {
+	got, err := ParseWatchToken(released, "c1")
+	if err != nil || !maps.Equal(got, want) || want.Token("c1") != released {
 		t.Errorf("got %v, %v; encoded as %s", got, err, want.Token("c1"))
 	}
 	if _, err := ParseWatchToken(released, "c2"); err != ErrTokenCluster {

@@ -48,8 +48,10 @@ func inWatchCluster(t *testing.T, nodes, members int, test func(*watchCluster)) 
 	})
 }
 
+func (c *watchCluster) requests() *requestsCluster { return &requestsCluster{c.virtualCluster, c.ctx} }
+
 func (c *watchCluster) connect(host string, opts ...client.Option) *client.Client {
-	return (&requestsCluster{c.virtualCluster, c.ctx}).connect(host, append(opts, client.WithTimeout(time.Minute))...)
+	return c.requests().connect(host, append(opts, client.WithTimeout(time.Minute))...)
 }
 
 func (c *watchCluster) write(key []byte) {
@@ -217,13 +219,13 @@ func TestWatchTokensOutliveTheirShards(t *testing.T) {
 	inWatchCluster(t, 1, 1, func(c *watchCluster) {
 		c.complete(reshardChange(2))
 		app := c.connect("app")
-		key := (&requestsCluster{c.virtualCluster, c.ctx}).keyIn(2, "w")
+		key := c.requests().keyIn(2, "w")
 		open, ofKey := c.startWatch(app, watchedRange), c.startWatch(app, client.Key(key))
 		early := map[client.Token]client.KeyRange{open.Token(): watchedRange, ofKey.Token(): client.Key(key)}
 		c.whileWriting(func() { c.complete(reshardChange(1)) })
 		points := c.expect(open, nil, c.written)
 		late := points[len(points)-1]
-		(&requestsCluster{c.virtualCluster, c.ctx}).update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
+		c.requests().update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
 			next := *s
 			next.Retired = []raftfsm.Retirement{{Shard: 2, At: 1}} // long ago
 			return &next, nil
@@ -245,7 +247,8 @@ func TestWatchTokensOutliveTheirShards(t *testing.T) {
 			}
 			w = c.startWatch(app, keys, client.From(compacted.Restart))
 			c.write(key)
-			if got, all := c.drain(w)[string(key)], c.written[string(key)]; len(got) == 0 || !slices.Equal(got, all[len(all)-len(got):]) {
+			got, all := c.drain(w)[string(key)], c.written[string(key)]
+			if len(got) == 0 || !slices.Equal(got, all[len(all)-len(got):]) {
 				c.t.Errorf("from the restart: got %v of %v", got, all)
 			}
 		}
@@ -256,7 +259,8 @@ func TestWatchTokensOutliveTheirShards(t *testing.T) {
 func TestQuietWatchFollowsItsReplicaToAnotherNode(t *testing.T) {
 	inWatchCluster(t, 2, 1, func(c *watchCluster) {
 		c.stops[0]()
-		c.configs[0].Snapshots = raftfsm.SnapshotConfig{LogEntries: 2, TrailingEntries: 1, CheckEvery: 20 * time.Millisecond}
+		c.configs[0].Snapshots = raftfsm.SnapshotConfig{LogEntries: 2, TrailingEntries: 1,
+			CheckEvery: 20 * time.Millisecond}
 		c.run(0)
 		add := addNodeChange("n2")
 		add.GetAddNode().KeepShards = true
@@ -353,7 +357,8 @@ func TestWatchWithoutMarkersEndsAtAMove(t *testing.T) {
 				t.Fatal(err)
 			}
 			create := &ostrakapb.WatchCreate{Start: keys.Start, End: keys.End, Behind: after, Credit: 1 << 20}
-			if err := stream.Send(&ostrakapb.WatchRequest{Shard: 1, Create: []*ostrakapb.WatchCreate{create}}); err != nil {
+			err = stream.Send(&ostrakapb.WatchRequest{Shard: 1, Create: []*ostrakapb.WatchCreate{create}})
+			if err != nil {
 				t.Fatal(err)
 			}
 			r, err := stream.Recv()
@@ -376,7 +381,8 @@ func TestWatchWithoutMarkersEndsAtAMove(t *testing.T) {
 		if again, r := first(client.All(), end.GetRestart()); again != nil {
 			t.Errorf("from the restart position: %v", r)
 		}
-		if end, r := first(client.Key(moves), end.GetRestart()); end.GetError().GetReason() != ostrakapb.Reason_REASON_COMPACTED {
+		end, r = first(client.Key(moves), end.GetRestart())
+		if end.GetError().GetReason() != ostrakapb.Reason_REASON_COMPACTED {
 			t.Errorf("a key that has left: %v", r)
 		}
 	})

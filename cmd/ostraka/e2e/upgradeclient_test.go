@@ -20,8 +20,8 @@ import (
 const firstRelease = "2d456dc"
 
 // TestRollingUpgradeOfOldClients reshards a cluster under programs built on the first release, which keep their stale
-// maps. Their scans, watches, near caches and locks must be complete or fail clearly. It needs the repository's history,
-// so make test-upgrade runs it.
+// maps. Their scans, watches, near caches and locks must be complete or fail clearly. It needs the git history, so
+// make test-upgrade runs it.
 func TestRollingUpgradeOfOldClients(t *testing.T) {
 	if os.Getenv("OSTRAKA_TEST_FROM") == "" {
 		t.Skip("make test-upgrade runs it")
@@ -69,7 +69,8 @@ func reshardUnder(t *testing.T, program, server string) error {
 	lines := bufio.NewScanner(out)
 	steps := []func() string{
 		func() string {
-			if status, _, stderr := ostraka(t, "", "cluster", "reshard", "--shards=4", "--endpoints", c.Endpoints()[0]); status != 0 {
+			status, _, stderr := ostraka(t, "", "cluster", "reshard", "--shards=4", "--endpoints", c.Endpoints()[0])
+			if status != 0 {
 				t.Errorf("reshard: status %d: %s", status, stderr)
 			}
 			return "resharded"
@@ -77,7 +78,8 @@ func reshardUnder(t *testing.T, program, server string) error {
 		func() string {
 			kill(t, c.Node(leader)) // the stale maps name it
 			await(t, c, func(s *client.Status) bool {
-				return cluster.Led(s) && !slices.ContainsFunc(s.Shards, func(s client.ShardStatus) bool { return s.Leader == leader })
+				return cluster.Led(s) &&
+					!slices.ContainsFunc(s.Shards, func(s client.ShardStatus) bool { return s.Leader == leader })
 			})
 			return "leader died"
 		},

@@ -21,7 +21,8 @@ const newShardsDelay = 100 * time.Millisecond
 //
 // Clients that can follow moves name their cluster in every call.
 func delayNewShards(ctx context.Context, m *shard.Map, known shard.Epoch) {
-	if known == 0 || !m.HasShardsSince(known) || len(metadata.ValueFromIncomingContext(ctx, ostrakapb.ClusterIDKey)) > 0 {
+	followsMoves := len(metadata.ValueFromIncomingContext(ctx, ostrakapb.ClusterIDKey)) > 0
+	if followsMoves || known == 0 || !m.HasShardsSince(known) {
 		return
 	}
 	select {

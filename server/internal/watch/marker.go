@@ -92,5 +92,5 @@ func (s *Stream) checkRestart(end End) End {
 		}
 	}
 	return End{Watch: end.Watch, Err: reqerr.AtShard(s.hub.shard, fmt.Errorf(
-		"%w: slots have moved, and the watch did not ask for markers; fetch the map and reconnect", shard.ErrStaleEpoch))}
+		"%w: slots have moved, and the watch has no markers; fetch the map and reconnect", shard.ErrStaleEpoch))}
 }

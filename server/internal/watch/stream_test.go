@@ -147,7 +147,8 @@ func TestStoppedReplicaSendsItsLastChangesAndPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, source := open(t)
 		defer s.Close()
-		if err := errors.Join(s.Create(Spec{Number: 1, Credit: 1000}), s.Create(Spec{Number: 2, Start: []byte("z")})); err != nil {
+		busy, quiet := Spec{Number: 1, Credit: 1000}, Spec{Number: 2, Start: []byte("z")}
+		if err := errors.Join(s.Create(busy), s.Create(quiet)); err != nil {
 			t.Fatal(err)
 		}
 		source.write()

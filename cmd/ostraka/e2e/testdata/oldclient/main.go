@@ -147,7 +147,8 @@ func keyWatches() func() {
 			if restarts := follow("open watch of a key", watching, keys, 1, w); moved != (restarts > 0) {
 				log.Fatalf("open watch of a key: %d restarts, moved: %v", restarts, moved)
 			}
-			if restarts := follow("resumed watch of a key", fresh, keys, 1, start(fresh, keys, from)); moved != (restarts > 0) {
+			restarts := follow("resumed watch of a key", fresh, keys, 1, start(fresh, keys, from))
+			if moved != (restarts > 0) {
 				log.Fatalf("resumed watch of a key: %d restarts, moved: %v", restarts, moved)
 			}
 			follow("new watch of a key", stale, keys, 1, start(stale, keys))
