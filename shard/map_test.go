@@ -196,10 +196,10 @@ func TestDiffNamesEachMoveOnce(t *testing.T) {
 		t.Errorf("to itself: %+v", d)
 	}
 	shards := twoShards()
-	shards[0].Replicas[0].Voter = true                                                            // 5 on n3 promoted
-	shards[1].Replicas = []Replica{{1, "n1", true}, {2, "n2", true}, {9, "n3", false}}            // 3 replaced in place by 9
-	shards[0].Ranges = []Range{{13000, SlotCount}, {4000, 8000}, {100, 200}}                      // gets 100..199
-	shards[1].Ranges = []Range{{8000, 11000}, {200, 4000}, {0, 100}}                              // gives to 2 and 3
+	shards[0].Replicas[0].Voter = true                                                 // 5 on n3 promoted
+	shards[1].Replicas = []Replica{{1, "n1", true}, {2, "n2", true}, {9, "n3", false}} // 3 replaced in place by 9
+	shards[0].Ranges = []Range{{13000, SlotCount}, {4000, 8000}, {100, 200}}           // gets 100..199
+	shards[1].Ranges = []Range{{8000, 11000}, {200, 4000}, {0, 100}}                   // gives to 2 and 3
 	shards = append(shards, Shard{ID: 3, Ranges: []Range{{11000, 13000}},
 		Replicas: []Replica{{10, "n1", true}}, Preferred: "n1"}) // new
 	to := mustMap(t, 2, threeNodes(), shards)
