@@ -126,6 +126,7 @@ func localPorts(pid int) (ports []int) {
 		return nil
 	}
 	open, _ := process.FileDescriptorTargets()
+	//lint:ignore SA1019 It is slow with many sockets. This runs once per cut, which is not worth a netlink library.
 	sockets, _ := fs.NetTCP()
 	for _, s := range sockets {
 		if slices.Contains(open, fmt.Sprintf("socket:[%d]", s.Inode)) {
