@@ -171,8 +171,8 @@ sim: ## simulate faults in virtual time: MINUTES (5; 0 for one run), SEED, SIM='
 sim-long: ## simulate clusters that run for 12 virtual hours each
 	@$(MAKE) --no-print-directory sim SIM='-length 12h -quiet 2h $(SIM)'
 
-sim-balance: ## check in simulation that a cluster grown to 50 nodes and 256 shards reaches balance
-	GOGC=200 go test ./server/simtest -run '^TestGrowthReachesBalance$$' -count 1 -v -timeout 0 -args -nodes 50 -shards 256
+sim-balance: ## check in simulation that 50 nodes and 256 shards reach balance (11 min)
+	GOGC=400 go test ./server/simtest -run '^TestGrowthReachesBalance$$' -count 1 -v -timeout 0 -args -nodes 50 -shards 256
 
 sim-selftest: ## check that simulation catches builds with known bugs
 	go test ./server/simtest -run '^TestKnownBadBuilds$$' -count 1 -v -timeout 0 -args -selftest all

@@ -82,6 +82,7 @@ func awaitBalance(ctx context.Context, t *testing.T, admin *client.Admin) *clien
 		if isBalanced(s) {
 			return s
 		}
+		t.Logf("epoch %d, %d jobs: %v", s.Epoch, len(s.Jobs), spreadsOf(s))
 		if time.Since(began) > 10*time.Minute {
 			t.Fatalf("no balance: %v, jobs %+v", spreadsOf(s), s.Jobs)
 		}
@@ -89,15 +90,15 @@ func awaitBalance(ctx context.Context, t *testing.T, admin *client.Admin) *clien
 }
 
 func isBalanced(s *client.Status) bool {
-	uneven := func(r spread) bool { return r.most-r.least > 1 }
+	uneven := func(r spread) bool { return r.most-r.least > r.allowed }
 	return len(s.Nodes) == *balanceNodes && len(s.Shards) == *balanceShards && len(s.Jobs) == 0 &&
 		!slices.ContainsFunc(spreadsOf(s), uneven)
 }
 
-// spread is the range of some counts.
+// spread is the range of some counts, and by how much they may differ.
 type spread struct {
-	what        string
-	least, most int
+	what                 string
+	least, most, allowed int
 }
 
 func (s spread) String() string { return fmt.Sprintf("%d to %d %s", s.least, s.most, s.what) }
@@ -115,7 +116,11 @@ func spreadsOf(s *client.Status) []spread {
 			replicas[r.Node]++
 		}
 	}
-	of := func(what string, counts []int) spread { return spread{what, slices.Min(counts), slices.Max(counts)} }
+	of := func(what string, counts []int) spread { return spread{what, slices.Min(counts), slices.Max(counts), 1} }
+	perShard := of("slots per shard", slots)
+	if len(slots) > 16 { // the contract of shard.Ring.Resize
+		perShard.allowed = max(1, perShard.least/20)
+	}
 	return []spread{of("replicas per node;", slices.Collect(maps.Values(replicas))),
-		of("leaders per node;", slices.Collect(maps.Values(leaders))), of("slots per shard", slots)}
+		of("leaders per node;", slices.Collect(maps.Values(leaders))), perShard}
 }

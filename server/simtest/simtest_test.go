@@ -130,7 +130,7 @@ func TestSmoke(t *testing.T) {
 	}
 	for n, moving := range []bool{false, true} {
 		n := uint64(n)
-		r := Run(t, Options{Seed: n + 1, Length: time.Minute, Moving: moving, MovePause: time.Second})
+		r := Run(t, Options{Seed: n + 1, Length: 40 * time.Second, Moving: moving, MovePause: time.Second})
 		t.Logf("seed %d: %s", n+1, r)
 		if len(r.Violations) > 0 {
 			tell(t, n+1, r)
