@@ -82,6 +82,9 @@ func (s *scheduler) keepRecency(keep bool) {
 // evictBy relieves the shards led here that have a surplus.
 func (s *scheduler) evictBy(policy Eviction) {
 	s.keepRecency(policy == EvictLRU)
+	if s.holdsCopies() {
+		s.spareUntil = s.host.cfg.Clock.Monotonic() + s.host.memory.life
+	}
 	places := make(chan struct{}, evictParallel)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -154,7 +157,7 @@ func (s *scheduler) relieve(l *life, m *shardMachine, policy Eviction, surplus i
 	ctx, cancel := context.WithTimeout(s.ctx, evictBeats*memoryBeat)
 	defer cancel()
 	surplus -= s.reapFirst(ctx, l, m, surplus)
-	if policy != EvictNone && s.holdsCopies() && l.pressed() == nil {
+	if l.pressed() == nil && s.host.cfg.Clock.Monotonic() < s.spareUntil {
 		return // the move aborts at this mark, and frees its copy
 	}
 	for policy != EvictNone && surplus > 0 && ctx.Err() == nil {

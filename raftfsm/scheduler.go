@@ -60,6 +60,9 @@ type scheduler struct {
 	wasFull map[shard.NodeID]time.Duration
 	// reapLimit is how many keys a slice of expiry may remove to take about reapSlice. That job's goroutine only.
 	reapLimit int
+	// spareUntil is how long the nodes' memory reports may count a move's second copy, by the host's clock. Only the
+	// eviction job sets it.
+	spareUntil time.Duration
 	// useRotated is when the latest window of counts ended, by the host's clock. That job's goroutine only.
 	useRotated time.Duration
 }
