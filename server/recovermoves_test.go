@@ -73,12 +73,21 @@ func (c *agingCluster) update(change func(*raftfsm.ClusterState) (*raftfsm.Clust
 	})
 }
 
+// plan adds a move to the state. An attempt with an unknown outcome may have added it already.
+func (c *agingCluster) plan(move raftfsm.Move) {
+	c.t.Helper()
+	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
+		if len(s.Moves) > 0 || s.Map.ShardOf(shard.Slot(move.Ranges[0].From)) == move.To {
+			return s, nil
+		}
+		return s.WithMove(move)
+	})
+}
+
 // move moves slots, and waits until every node knows of it and has dropped its hidden copy.
 func (c *agingCluster) move(from, to shard.ID, ranges []shard.Range) {
 	c.t.Helper()
-	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
-		return s.WithMove(raftfsm.Move{From: from, To: to, Ranges: ranges})
-	})
+	c.plan(raftfsm.Move{From: from, To: to, Ranges: ranges})
 	soon(c.t, "the slots have moved", func() bool {
 		return !slices.ContainsFunc(c.nodes, func(n *bootstrapNode) bool {
 			return n.node.Map().ShardOf(shard.Slot(ranges[0].From)) != to || hidesSlots(n)
@@ -204,10 +213,8 @@ func TestRecoverWhatTheMapLacks(t *testing.T) {
 	old := c.ages[0][slices.Index(c.homes[:], 1)]
 	c.complete(removeNodeChange("n2", false))
 	c.complete(reshardChange(3))
-	c.update(func(s *raftfsm.ClusterState) (*raftfsm.ClusterState, error) { // a move too slow to end
-		third, _ := s.Map.Shard(3)
-		return s.WithMove(raftfsm.Move{From: 3, To: 1, Ranges: third.Ranges, BytesPerSecond: 1})
-	})
+	third, _ := c.nodes[0].node.Map().Shard(3)
+	c.plan(raftfsm.Move{From: 3, To: 1, Ranges: third.Ranges, BytesPerSecond: 1}) // too slow to end
 	originals := []string{c.nodes[0].dir, old}
 	for _, forgets := range []bool{false, true} {
 		for _, n := range c.nodes {
