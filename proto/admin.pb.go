@@ -1547,6 +1547,8 @@ type NodeStatus struct {
 	Build       string `protobuf:"bytes,5,opt,name=build,proto3" json:"build,omitempty"`
 	Incarnation uint64 `protobuf:"varint,6,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	FormatLevel uint32 `protobuf:"varint,7,opt,name=format_level,json=formatLevel,proto3" json:"format_level,omitempty"`
+	// Absent if the node was not reached, or has an older build.
+	Requests *RequestCounts `protobuf:"bytes,40,opt,name=requests,proto3" json:"requests,omitempty"`
 	// "always", or "interval": then a power cut can lose what was acknowledged last
 	Sync string `protobuf:"bytes,8,opt,name=sync,proto3" json:"sync,omitempty"`
 	// State of the node's replica of the meta group, as in ReplicaStatus; empty where the node is not a member or was not
@@ -1646,6 +1648,13 @@ func (x *NodeStatus) GetFormatLevel() uint32 {
 	return 0
 }
 
+func (x *NodeStatus) GetRequests() *RequestCounts {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
 func (x *NodeStatus) GetSync() string {
 	if x != nil {
 		return x.Sync
@@ -1702,6 +1711,87 @@ func (x *NodeStatus) GetLeaving() bool {
 	return false
 }
 
+// RequestCounts counts the operations on keys that a node has answered since it started. Scans and watches are left out.
+type RequestCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Successful operations by duration. Element i counts those that took up to 100 µs * 2^i, and longer than those of
+	// the element before. The last one has no upper bound.
+	Reads  []uint64 `protobuf:"varint,1,rep,packed,name=reads,proto3" json:"reads,omitempty"`
+	Writes []uint64 `protobuf:"varint,2,rep,packed,name=writes,proto3" json:"writes,omitempty"`
+	// How many of them were forwarded, and so are also counted by the node that served them.
+	ForwardedReads  uint64 `protobuf:"varint,3,opt,name=forwarded_reads,json=forwardedReads,proto3" json:"forwarded_reads,omitempty"`
+	ForwardedWrites uint64 `protobuf:"varint,4,opt,name=forwarded_writes,json=forwardedWrites,proto3" json:"forwarded_writes,omitempty"`
+	// Attempts that were refused for overload or for want of a leader, timed out, or have an unknown outcome.
+	Failed        uint64 `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestCounts) Reset() {
+	*x = RequestCounts{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestCounts) ProtoMessage() {}
+
+func (x *RequestCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestCounts.ProtoReflect.Descriptor instead.
+func (*RequestCounts) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RequestCounts) GetReads() []uint64 {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *RequestCounts) GetWrites() []uint64 {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *RequestCounts) GetForwardedReads() uint64 {
+	if x != nil {
+		return x.ForwardedReads
+	}
+	return 0
+}
+
+func (x *RequestCounts) GetForwardedWrites() uint64 {
+	if x != nil {
+		return x.ForwardedWrites
+	}
+	return 0
+}
+
+func (x *RequestCounts) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
 type ReplicaStatus struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Shard   uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -1726,7 +1816,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +1828,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +1841,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicaStatus) GetShard() uint32 {
@@ -1868,7 +1958,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +1970,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +1983,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1996,7 +2086,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2098,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2111,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -2111,7 +2201,7 @@ type MapRequest struct {
 
 func (x *MapRequest) Reset() {
 	*x = MapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2213,7 @@ func (x *MapRequest) String() string {
 func (*MapRequest) ProtoMessage() {}
 
 func (x *MapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2226,7 @@ func (x *MapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRequest.ProtoReflect.Descriptor instead.
 func (*MapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MapRequest) GetKnownEpoch() uint64 {
@@ -2157,7 +2247,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2259,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2272,7 @@ func (x *SlotRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
 func (*SlotRange) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SlotRange) GetFrom() uint32 {
@@ -2210,7 +2300,7 @@ type MapReplica struct {
 
 func (x *MapReplica) Reset() {
 	*x = MapReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2312,7 @@ func (x *MapReplica) String() string {
 func (*MapReplica) ProtoMessage() {}
 
 func (x *MapReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2325,7 @@ func (x *MapReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapReplica.ProtoReflect.Descriptor instead.
 func (*MapReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MapReplica) GetId() uint64 {
@@ -2277,7 +2367,7 @@ type MapShard struct {
 
 func (x *MapShard) Reset() {
 	*x = MapShard{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2289,7 +2379,7 @@ func (x *MapShard) String() string {
 func (*MapShard) ProtoMessage() {}
 
 func (x *MapShard) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2302,7 +2392,7 @@ func (x *MapShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapShard.ProtoReflect.Descriptor instead.
 func (*MapShard) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MapShard) GetId() uint32 {
@@ -2367,7 +2457,7 @@ type MapNode struct {
 
 func (x *MapNode) Reset() {
 	*x = MapNode{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2379,7 +2469,7 @@ func (x *MapNode) String() string {
 func (*MapNode) ProtoMessage() {}
 
 func (x *MapNode) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2392,7 +2482,7 @@ func (x *MapNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapNode.ProtoReflect.Descriptor instead.
 func (*MapNode) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MapNode) GetId() string {
@@ -2442,7 +2532,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2544,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2557,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Map) GetFormat() uint32 {
@@ -2511,7 +2601,7 @@ type LeaderHint struct {
 
 func (x *LeaderHint) Reset() {
 	*x = LeaderHint{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2613,7 @@ func (x *LeaderHint) String() string {
 func (*LeaderHint) ProtoMessage() {}
 
 func (x *LeaderHint) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2626,7 @@ func (x *LeaderHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderHint.ProtoReflect.Descriptor instead.
 func (*LeaderHint) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LeaderHint) GetShard() uint32 {
@@ -2577,7 +2667,7 @@ type MapResponse struct {
 
 func (x *MapResponse) Reset() {
 	*x = MapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2679,7 @@ func (x *MapResponse) String() string {
 func (*MapResponse) ProtoMessage() {}
 
 func (x *MapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +2692,7 @@ func (x *MapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapResponse.ProtoReflect.Descriptor instead.
 func (*MapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MapResponse) GetClusterId() string {
@@ -2660,7 +2750,7 @@ type ReplaceRequest struct {
 
 func (x *ReplaceRequest) Reset() {
 	*x = ReplaceRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2672,7 +2762,7 @@ func (x *ReplaceRequest) String() string {
 func (*ReplaceRequest) ProtoMessage() {}
 
 func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2685,7 +2775,7 @@ func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReplaceRequest) GetNode() string {
@@ -2722,7 +2812,7 @@ type ReplacedReplica struct {
 
 func (x *ReplacedReplica) Reset() {
 	*x = ReplacedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +2824,7 @@ func (x *ReplacedReplica) String() string {
 func (*ReplacedReplica) ProtoMessage() {}
 
 func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +2837,7 @@ func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacedReplica.ProtoReflect.Descriptor instead.
 func (*ReplacedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplacedReplica) GetShard() uint32 {
@@ -2780,7 +2870,7 @@ type ReplaceResponse struct {
 
 func (x *ReplaceResponse) Reset() {
 	*x = ReplaceResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2882,7 @@ func (x *ReplaceResponse) String() string {
 func (*ReplaceResponse) ProtoMessage() {}
 
 func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2895,7 @@ func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReplaceResponse) GetReplaced() []*ReplacedReplica {
@@ -2921,7 +3011,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xd0\x03\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\x87\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -2930,7 +3020,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12\x14\n" +
 	"\x05build\x18\x05 \x01(\tR\x05build\x12 \n" +
 	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12!\n" +
-	"\fformat_level\x18\a \x01(\rR\vformatLevel\x12\x12\n" +
+	"\fformat_level\x18\a \x01(\rR\vformatLevel\x125\n" +
+	"\brequests\x18( \x01(\v2\x19.ostraka.v1.RequestCountsR\brequests\x12\x12\n" +
 	"\x04sync\x18\b \x01(\tR\x04sync\x12!\n" +
 	"\fmeta_replica\x18\t \x01(\tR\vmetaReplica\x12&\n" +
 	"\x0fmeta_replica_id\x18\r \x01(\x04R\rmetaReplicaId\x12!\n" +
@@ -2940,7 +3031,13 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\vmemory_over\x18\f \x01(\bR\n" +
 	"memoryOver\x12(\n" +
 	"\x10format_level_max\x18\x14 \x01(\rR\x0eformatLevelMax\x12\x18\n" +
-	"\aleaving\x18\x15 \x01(\bR\aleaving\"\xdc\x02\n" +
+	"\aleaving\x18\x15 \x01(\bR\aleaving\"\xa9\x01\n" +
+	"\rRequestCounts\x12\x14\n" +
+	"\x05reads\x18\x01 \x03(\x04R\x05reads\x12\x16\n" +
+	"\x06writes\x18\x02 \x03(\x04R\x06writes\x12'\n" +
+	"\x0fforwarded_reads\x18\x03 \x01(\x04R\x0eforwardedReads\x12)\n" +
+	"\x10forwarded_writes\x18\x04 \x01(\x04R\x0fforwardedWrites\x12\x16\n" +
+	"\x06failed\x18\x05 \x01(\x04R\x06failed\"\xdc\x02\n" +
 	"\rReplicaStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x12\n" +
@@ -3074,7 +3171,7 @@ func file_ostraka_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_ostraka_v1_admin_proto_goTypes = []any{
 	(ClockDecision)(0),           // 0: ostraka.v1.ClockDecision
 	(*QuorumsRequest)(nil),       // 1: ostraka.v1.QuorumsRequest
@@ -3101,32 +3198,33 @@ var file_ostraka_v1_admin_proto_goTypes = []any{
 	(*BootstrapResponse)(nil),    // 22: ostraka.v1.BootstrapResponse
 	(*StatusRequest)(nil),        // 23: ostraka.v1.StatusRequest
 	(*NodeStatus)(nil),           // 24: ostraka.v1.NodeStatus
-	(*ReplicaStatus)(nil),        // 25: ostraka.v1.ReplicaStatus
-	(*ShardStatus)(nil),          // 26: ostraka.v1.ShardStatus
-	(*StatusResponse)(nil),       // 27: ostraka.v1.StatusResponse
-	(*MapRequest)(nil),           // 28: ostraka.v1.MapRequest
-	(*SlotRange)(nil),            // 29: ostraka.v1.SlotRange
-	(*MapReplica)(nil),           // 30: ostraka.v1.MapReplica
-	(*MapShard)(nil),             // 31: ostraka.v1.MapShard
-	(*MapNode)(nil),              // 32: ostraka.v1.MapNode
-	(*Map)(nil),                  // 33: ostraka.v1.Map
-	(*LeaderHint)(nil),           // 34: ostraka.v1.LeaderHint
-	(*MapResponse)(nil),          // 35: ostraka.v1.MapResponse
-	(*ReplaceRequest)(nil),       // 36: ostraka.v1.ReplaceRequest
-	(*ReplacedReplica)(nil),      // 37: ostraka.v1.ReplacedReplica
-	(*ReplaceResponse)(nil),      // 38: ostraka.v1.ReplaceResponse
-	(*Balancing)(nil),            // 39: ostraka.v1.Balancing
-	(*Job)(nil),                  // 40: ostraka.v1.Job
-	(*ChangeRequest)(nil),        // 41: ostraka.v1.ChangeRequest
-	(*JobsRequest)(nil),          // 42: ostraka.v1.JobsRequest
-	(*CancelJobRequest)(nil),     // 43: ostraka.v1.CancelJobRequest
-	(*SetBalancingRequest)(nil),  // 44: ostraka.v1.SetBalancingRequest
-	(*ObserveRequest)(nil),       // 45: ostraka.v1.ObserveRequest
-	(*ChangeResponse)(nil),       // 46: ostraka.v1.ChangeResponse
-	(*JobsResponse)(nil),         // 47: ostraka.v1.JobsResponse
-	(*CancelJobResponse)(nil),    // 48: ostraka.v1.CancelJobResponse
-	(*SetBalancingResponse)(nil), // 49: ostraka.v1.SetBalancingResponse
-	(*ObserveResponse)(nil),      // 50: ostraka.v1.ObserveResponse
+	(*RequestCounts)(nil),        // 25: ostraka.v1.RequestCounts
+	(*ReplicaStatus)(nil),        // 26: ostraka.v1.ReplicaStatus
+	(*ShardStatus)(nil),          // 27: ostraka.v1.ShardStatus
+	(*StatusResponse)(nil),       // 28: ostraka.v1.StatusResponse
+	(*MapRequest)(nil),           // 29: ostraka.v1.MapRequest
+	(*SlotRange)(nil),            // 30: ostraka.v1.SlotRange
+	(*MapReplica)(nil),           // 31: ostraka.v1.MapReplica
+	(*MapShard)(nil),             // 32: ostraka.v1.MapShard
+	(*MapNode)(nil),              // 33: ostraka.v1.MapNode
+	(*Map)(nil),                  // 34: ostraka.v1.Map
+	(*LeaderHint)(nil),           // 35: ostraka.v1.LeaderHint
+	(*MapResponse)(nil),          // 36: ostraka.v1.MapResponse
+	(*ReplaceRequest)(nil),       // 37: ostraka.v1.ReplaceRequest
+	(*ReplacedReplica)(nil),      // 38: ostraka.v1.ReplacedReplica
+	(*ReplaceResponse)(nil),      // 39: ostraka.v1.ReplaceResponse
+	(*Balancing)(nil),            // 40: ostraka.v1.Balancing
+	(*Job)(nil),                  // 41: ostraka.v1.Job
+	(*ChangeRequest)(nil),        // 42: ostraka.v1.ChangeRequest
+	(*JobsRequest)(nil),          // 43: ostraka.v1.JobsRequest
+	(*CancelJobRequest)(nil),     // 44: ostraka.v1.CancelJobRequest
+	(*SetBalancingRequest)(nil),  // 45: ostraka.v1.SetBalancingRequest
+	(*ObserveRequest)(nil),       // 46: ostraka.v1.ObserveRequest
+	(*ChangeResponse)(nil),       // 47: ostraka.v1.ChangeResponse
+	(*JobsResponse)(nil),         // 48: ostraka.v1.JobsResponse
+	(*CancelJobResponse)(nil),    // 49: ostraka.v1.CancelJobResponse
+	(*SetBalancingResponse)(nil), // 50: ostraka.v1.SetBalancingResponse
+	(*ObserveResponse)(nil),      // 51: ostraka.v1.ObserveResponse
 }
 var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	3,  // 0: ostraka.v1.QuorumsResponse.quorums:type_name -> ostraka.v1.Quorum
@@ -3138,54 +3236,55 @@ var file_ostraka_v1_admin_proto_depIdxs = []int32{
 	18, // 6: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
 	19, // 7: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
 	20, // 8: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
-	25, // 9: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
-	24, // 10: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
-	26, // 11: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
-	26, // 12: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
-	39, // 13: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
-	40, // 14: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
-	29, // 15: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
-	30, // 16: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
-	32, // 17: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
-	31, // 18: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
-	33, // 19: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
-	34, // 20: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
-	37, // 21: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
-	21, // 22: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
-	23, // 23: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
-	28, // 24: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
-	36, // 25: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
-	16, // 26: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
-	11, // 27: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
-	9,  // 28: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
-	7,  // 29: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	5,  // 30: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
-	41, // 31: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
-	42, // 32: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
-	43, // 33: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
-	44, // 34: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
-	45, // 35: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
-	1,  // 36: ostraka.v1.Cluster.Quorums:input_type -> ostraka.v1.QuorumsRequest
-	22, // 37: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
-	27, // 38: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
-	35, // 39: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
-	38, // 40: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
-	17, // 41: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
-	15, // 42: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
-	10, // 43: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
-	8,  // 44: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	6,  // 45: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
-	46, // 46: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
-	47, // 47: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
-	48, // 48: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
-	49, // 49: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
-	50, // 50: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
-	2,  // 51: ostraka.v1.Cluster.Quorums:output_type -> ostraka.v1.QuorumsResponse
-	37, // [37:52] is the sub-list for method output_type
-	22, // [22:37] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	25, // 9: ostraka.v1.NodeStatus.requests:type_name -> ostraka.v1.RequestCounts
+	26, // 10: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
+	24, // 11: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
+	27, // 12: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
+	27, // 13: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
+	40, // 14: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
+	41, // 15: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
+	30, // 16: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
+	31, // 17: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
+	33, // 18: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
+	32, // 19: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
+	34, // 20: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
+	35, // 21: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
+	38, // 22: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
+	21, // 23: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
+	23, // 24: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
+	29, // 25: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
+	37, // 26: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
+	16, // 27: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
+	11, // 28: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
+	9,  // 29: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
+	7,  // 30: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
+	5,  // 31: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	42, // 32: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
+	43, // 33: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
+	44, // 34: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
+	45, // 35: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
+	46, // 36: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
+	1,  // 37: ostraka.v1.Cluster.Quorums:input_type -> ostraka.v1.QuorumsRequest
+	22, // 38: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
+	28, // 39: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
+	36, // 40: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
+	39, // 41: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
+	17, // 42: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
+	15, // 43: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
+	10, // 44: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
+	8,  // 45: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
+	6,  // 46: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	47, // 47: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
+	48, // 48: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
+	49, // 49: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
+	50, // 50: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
+	51, // 51: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
+	2,  // 52: ostraka.v1.Cluster.Quorums:output_type -> ostraka.v1.QuorumsResponse
+	38, // [38:53] is the sub-list for method output_type
+	23, // [23:38] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_admin_proto_init() }
@@ -3194,14 +3293,14 @@ func file_ostraka_v1_admin_proto_init() {
 		return
 	}
 	file_ostraka_v1_jobs_proto_init()
-	file_ostraka_v1_admin_proto_msgTypes[35].OneofWrappers = []any{}
+	file_ostraka_v1_admin_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_admin_proto_rawDesc), len(file_ostraka_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -161,6 +161,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
+	settings.Requests = kv.RequestCounts
 	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)
 	n.control.Register(s)
 	n.health.register(s)

@@ -60,6 +60,8 @@ type Operations interface {
 type Settings struct {
 	Build, Sync string
 	Limits      store.Limits
+	// Requests returns the node's counts of requests. It may be nil.
+	Requests func() *ostrakapb.RequestCounts
 }
 
 // unimplemented is embedded one level deeper than Operations, whose methods therefore take precedence.

@@ -118,6 +118,9 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 		return answer
 	}
 	answer.Epoch, answer.Eviction = uint64(m.Epoch()), s.node.Eviction().String()
+	if s.settings.Requests != nil {
+		node.Requests = s.settings.Requests()
+	}
 	if host := s.node.Host(); host != nil {
 		use := host.Memory()
 		node.MemoryBytes, node.MemoryLimitBytes, node.MemoryOver = uint64(use.Used), uint64(use.Limit), use.Over

@@ -28,6 +28,11 @@ func (r *Router) Invoke(ctx context.Context, q, response proto.Message) error {
 	if err := r.invoke(ctx, q, response, nil); err != nil {
 		return err
 	}
+	if _, onKey := q.(interface{ GetKey() []byte }); accessOf(q) == write {
+		r.unaryWrites.Add(1)
+	} else if onKey {
+		r.unaryReads.Add(1)
+	}
 	return nil
 }
 

@@ -74,6 +74,7 @@ type Router struct {
 	budget budget
 
 	requests, retries, refused atomic.Uint64
+	unaryReads, unaryWrites    atomic.Uint64
 
 	drain    sync.Once
 	draining chan struct{}
@@ -99,12 +100,14 @@ func (r *Router) Close() { r.peers.close() }
 // Stats are the figures of a Router.
 type Stats struct {
 	Requests, Retries, Refused uint64 // since the start
+	UnaryReads, UnaryWrites    uint64 // successful operations on keys through Invoke, since the start
 	Bytes, Streams             int    // current
 }
 
 // Stats returns the current figures.
 func (r *Router) Stats() Stats {
 	s := Stats{Requests: r.requests.Load(), Retries: r.retries.Load(), Refused: r.refused.Load()}
+	s.UnaryReads, s.UnaryWrites = r.unaryReads.Load(), r.unaryWrites.Load()
 	s.Bytes, s.Streams = r.budget.usage()
 	return s
 }

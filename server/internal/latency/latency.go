@@ -82,6 +82,40 @@ func (m *Method) Observe(code codes.Code, took time.Duration, n int) {
 	m[code].micros.Add(uint64(took.Round(time.Microsecond).Microseconds()) * uint64(n))
 }
 
+// Buckets counts requests by duration. It is not cumulative, and the last bucket has no upper bound.
+type Buckets [boundCount + 1]uint64
+
+// AddTo adds the requests that ended with a code to b.
+func (m *Method) AddTo(b *Buckets, code codes.Code) {
+	for i := range b {
+		b[i] += m[code].buckets[i].Load()
+	}
+}
+
+// Count returns the number of requests.
+func (b *Buckets) Count() (n uint64) {
+	for _, count := range b {
+		n += count
+	}
+	return n
+}
+
+// Quantile estimates a quantile as Prometheus does, by linear interpolation within a bucket. It is 0 without requests.
+func (b *Buckets) Quantile(q float64) time.Duration {
+	rank, lower := q*float64(b.Count()), time.Duration(0)
+	if rank == 0 {
+		return 0
+	}
+	for i, upper := range bounds {
+		count := float64(b[i])
+		if rank <= count {
+			return lower + time.Duration(float64(upper-lower)*rank/count)
+		}
+		rank, lower = rank-count, upper
+	}
+	return lower
+}
+
 // Describe implements prometheus.Collector.
 func (h *Histogram) Describe(out chan<- *prometheus.Desc) { out <- h.desc }
 

@@ -59,3 +59,22 @@ func TestTallyDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestQuantile(t *testing.T) {
+	var m Method
+	m.Observe(codes.OK, 150*time.Microsecond, 90)
+	m.Observe(codes.OK, 3*time.Millisecond, 9)
+	m.Observe(codes.OK, time.Hour, 1)
+	m.Observe(codes.Unavailable, time.Second, 1000)
+	var b Buckets
+	if got := b.Quantile(0.5); got != 0 {
+		t.Errorf("without requests: %v", got)
+	}
+	m.AddTo(&b, codes.OK)
+	for q, want := range map[float64]time.Duration{0.45: 150 * time.Microsecond, 0.945: 2400 * time.Microsecond,
+		1: bounds[boundCount-1]} {
+		if got := b.Quantile(q); (got - want).Abs() > time.Microsecond {
+			t.Errorf("quantile %v is %v, want %v", q, got, want)
+		}
+	}
+}
