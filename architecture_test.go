@@ -50,6 +50,9 @@ var mayImport = map[string][]string{
 	"server/internal/jobs": {"server/internal/balance", "server/internal/control", "server/internal/identity",
 		"server/internal/reqerr", "raftfsm", "shard", "proto"},
 	"server/internal/admin": {"server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
+	// Users: their passwords, and the record of what they do.
+	"server/internal/password": {},
+	"server/internal/audit":    {"raftfsm/disk"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// Its operator moves slots.
