@@ -252,7 +252,8 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 	if temporary {
 		kept = "removed on exit; --data-dir keeps it"
 	}
-	fmt.Fprintf(&b, "\nData: %s (%s)\n\nTry, in another terminal:\n\n", dir, kept)
+	fmt.Fprintf(&b, "\nConsole: http://%s/\n", children.Lines()[0].HTTP)
+	fmt.Fprintf(&b, "Data: %s (%s)\n\nTry, in another terminal:\n\n", dir, kept)
 	if f.basePort != 7400 || len(endpoints) > 1 { // the default endpoint is only the first node, which may die
 		fmt.Fprintf(&b, "  export OSTRAKA_ENDPOINTS=%s\n", strings.Join(endpoints, ","))
 	}
