@@ -59,7 +59,7 @@ func (l *FileLock) Unlock() error { return l.file.Close() }
 
 // HeldBy tells whether a process of this machine holds the lock on a file, and its id if it can be read, without touching
 // the lock: trying it would keep a process that starts at that moment from taking it. Where the kernel lists another device
-// than a file's (btrfs, overlays), it says no.
+// than a file's (btrfs, overlays), or lists no locks (macOS), it says no.
 func HeldBy(path string) (pid int, held bool) {
 	var stat unix.Stat_t
 	if err := unix.Stat(path, &stat); err != nil {
@@ -69,7 +69,8 @@ func HeldBy(path string) (pid int, held bool) {
 	if err != nil {
 		return 0, false
 	}
-	file := fmt.Sprintf("%02x:%02x:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev), stat.Ino)
+	device := uint64(stat.Dev) // its type differs between systems
+	file := fmt.Sprintf("%02x:%02x:%d", unix.Major(device), unix.Minor(device), stat.Ino)
 	for line := range strings.Lines(string(locks)) {
 		// 1: FLOCK  ADVISORY  WRITE 1234 fd:00:5310069 0 EOF; with "->" behind the number for one who waits
 		if fields := strings.Fields(line); len(fields) >= 6 && fields[1] == "FLOCK" && fields[5] == file {

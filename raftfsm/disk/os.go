@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-
-	"golang.org/x/sys/unix"
 )
 
 // Modes of what OS makes: the data of a database is its owner's alone.
@@ -96,7 +94,7 @@ func (OS) SyncDir(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// osFile adds Size to *os.File.
+// osFile implements File. What differs between systems is in os_linux.go and os_darwin.go.
 type osFile struct{ *os.File }
 
 func (f osFile) Size() (int64, error) {
@@ -105,34 +103,6 @@ func (f osFile) Size() (int64, error) {
 		return 0, err
 	}
 	return stat.Size(), nil
-}
-
-// Datasync implements File.
-func (f osFile) Datasync() error {
-	for {
-		err := unix.Fdatasync(int(f.Fd()))
-		if err != unix.EINTR {
-			return f.failed("fdatasync", err)
-		}
-	}
-}
-
-// StartSync implements File.
-func (f osFile) StartSync(offset, bytes int64) {
-	_ = unix.SyncFileRange(int(f.Fd()), offset, bytes, unix.SYNC_FILE_RANGE_WRITE) // where it is not known the next Sync does it all
-}
-
-// Preallocate implements File. A filesystem that can't reserve room only gets the length.
-func (f osFile) Preallocate(size int64) error {
-	for {
-		switch err := unix.Fallocate(int(f.Fd()), 0, 0, size); err {
-		case unix.EINTR:
-		case unix.EOPNOTSUPP:
-			return f.lengthen(size)
-		default:
-			return f.failed("fallocate", err)
-		}
-	}
 }
 
 func (f osFile) lengthen(size int64) error {

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 )
@@ -62,9 +60,4 @@ func removeDurably(fsys disk.FS, path string) error {
 		return err
 	}
 	return fsys.SyncDir(filepath.Dir(path))
-}
-
-func kernelBootID() (string, error) {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b)), err
 }

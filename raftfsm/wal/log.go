@@ -93,7 +93,7 @@ type Config struct {
 	// Fatal is called once, when a write or sync failed or stalled. In production it ends the process; if it returns, all
 	// later calls fail. Required.
 	Fatal func(error)
-	// BootID names the present start of the machine. Default: the kernel's, from /proc.
+	// BootID names the present start of the machine. Default: the kernel's.
 	BootID func() (string, error)
 	// Progress, if set, hears how many bytes of how many have been read at open.
 	Progress func(done, total int64)

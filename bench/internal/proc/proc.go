@@ -1,7 +1,8 @@
 // Package proc starts and stops the child processes of benchmarks and tests, and reads what processes use.
 //
 // A child has a process group of its own, so a Ctrl-C at the terminal reaches it only through its parent and its forks
-// can be stopped and accounted with it. It is killed when its parent dies. Linux only.
+// can be stopped and accounted with it. Only on Linux is it killed when its parent dies, and can the
+// usage of other processes be read.
 package proc
 
 import (
@@ -78,7 +79,7 @@ func Output(ctx context.Context, line ...string) (stdout []byte, cpu time.Durati
 
 func command(ctx context.Context, line []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = childAttributes()
 	return cmd
 }
 

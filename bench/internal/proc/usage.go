@@ -62,16 +62,6 @@ func MachineCPUTime() (time.Duration, error) {
 	return time.Duration((cpu.User + cpu.Nice + cpu.System + cpu.IRQ + cpu.SoftIRQ) * float64(time.Second)), err
 }
 
-// CPUModel names the machine's processor.
-func CPUModel() string {
-	if machine, err := procfs.NewDefaultFS(); err == nil {
-		if cpus, err := machine.CPUInfo(); err == nil && len(cpus) > 0 && cpus[0].ModelName != "" {
-			return cpus[0].ModelName
-		}
-	}
-	return "unknown"
-}
-
 // ResidentBytes is the resident memory of a process.
 func ResidentBytes(pid int) (float64, error) {
 	p, err := procfs.NewProc(pid)
