@@ -31,6 +31,15 @@ build: ## build ./ostraka
 run: build ## run a three-node cluster on this machine; Ctrl-C stops it
 	./ostraka dev --data-dir data/dev
 
+# Only to see that they compile, which is quicker without optimization.
+CROSS := CGO_ENABLED=0 go build -trimpath -gcflags 'all=-N -l -dwarf=false'
+
+cross: ## compile the binary and clienttest for macOS and arm64, and the client for Windows
+	GOOS=darwin GOARCH=arm64 $(CROSS) ./cmd/ostraka ./client/clienttest
+	GOOS=darwin GOARCH=amd64 $(CROSS) ./cmd/ostraka ./client/clienttest
+	GOOS=linux GOARCH=arm64 $(CROSS) ./cmd/ostraka ./client/clienttest
+	GOOS=windows GOARCH=amd64 $(CROSS) ./client
+
 test: ## run all tests, including those with real processes
 	$(GOTEST) -timeout 20m ./...
 
@@ -60,7 +69,7 @@ test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 # Long tests that add nothing under the race detector:
 # the store's have one goroutine, and shorter tests run the same recoveries.
 NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestRecoveryCutOff(Anywhere|InTheMetaGroup)
-RACE := $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
+RACE := CGO_ENABLED=1 $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
 
 race: ## run the short tests with the race detector, also in the processes they start
 	$(RACE) $$(go list ./... | grep -vE '/(raftfsm|e2e)$$')
@@ -86,9 +95,8 @@ lint: $(BIN)/staticcheck ## run gofmt, vet and staticcheck on all code, tests an
 	$(BIN)/staticcheck ./...
 	go vet -tags knownbad,invariants $(call tagged,knownbad|invariants)
 	$(STATICCHECK_TAGS) knownbad,invariants $(call tagged,knownbad|invariants)
-	go vet -race $(call tagged,race)
+	CGO_ENABLED=1 go vet -race $(call tagged,race)
 	$(STATICCHECK_TAGS) race $(call tagged,race)
-	GOOS=darwin GOARCH=arm64 go vet $(filter-out ./bench/%,$(call tagged,!linux))
 	$(GOTEST) .
 	go mod tidy -diff
 	go mod verify
@@ -137,6 +145,10 @@ RESHARD ?=
 bench-reshard: build ## measure a reshard of 4 million keys under writes (3 min): RESHARD='-to 4'
 	go run ./bench/measure reshard -binary $(CURDIR)/ostraka $(RESHARD)
 
+BACKUP ?=
+bench-backup: build ## measure a backup of 4 million keys, and its effect on other calls
+	go run ./bench/measure backup -binary $(CURDIR)/ostraka $(BACKUP)
+
 OVERLOAD ?=
 bench-overload: build ## measure up to tenfold overload (5 min): OVERLOAD='-loads writes'
 	mkdir -p data
@@ -183,7 +195,7 @@ fuzz: ## run each fuzz target for FUZZTIME (20s); findings go to testdata/fuzz
 		for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 			echo "== $$pkg $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$pkg; done; done
 
-check: lint check-generated check-api test check-rest ## run everything that CI runs
+check: lint cross check-generated check-api test check-rest ## run everything that CI runs
 
 check-rest: test-seeds test-invariants torture-smoke race check-compare
 
