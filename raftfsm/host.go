@@ -52,7 +52,8 @@ type Host struct {
 	groups map[shard.ID]*Group
 	// ordered are the groups by shard; a change makes another slice, since Groups gives it out.
 	ordered []*Group
-	meta    *Meta
+	// meta is written under mu, and read without it by every request.
+	meta atomic.Pointer[Meta]
 }
 
 // NewHost starts a host without replicas.
@@ -97,7 +98,7 @@ func (h *Host) StartMetaJoiner(id shard.ReplicaID, settled func() error) (*Meta,
 }
 
 func (h *Host) startMeta(m *Meta) (*Meta, error) {
-	err := h.start(&m.replica, func() { h.meta = m })
+	err := h.start(&m.replica, func() { h.meta.Store(m) })
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,7 @@ func (h *Host) Drop(group shard.ID) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if group == shard.MetaGroup {
-		h.meta = nil
+		h.meta.Store(nil)
 	} else {
 		delete(h.groups, group)
 		h.orderLocked()
@@ -190,21 +191,17 @@ func (h *Host) Damaged() map[shard.ID]error {
 func (h *Host) LogStats() wal.Stats { return h.cfg.Storage.LogStats() }
 
 // Meta returns this node's replica of the meta group; nil: none runs.
-func (h *Host) Meta() *Meta {
-	h.mu.RLock()
-	defer h.mu.RUnlock()
-	return h.meta
-}
+func (h *Host) Meta() *Meta { return h.meta.Load() }
 
 // replica returns this node's replica of a group, or nil.
 func (h *Host) replica(group shard.ID) *replica {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	if group == shard.MetaGroup {
-		if h.meta == nil {
-			return nil
+		if meta := h.Meta(); meta != nil {
+			return &meta.replica
 		}
-		return &h.meta.replica
+		return nil
 	}
 	if g := h.groups[group]; g != nil {
 		return &g.replica
@@ -229,11 +226,8 @@ func (h *Host) Groups() []*Group {
 
 // replicas returns the plumbing of all replicas, the meta group's first.
 func (h *Host) replicas() []*replica {
-	h.mu.RLock()
-	meta := h.meta
-	h.mu.RUnlock()
 	var all []*replica
-	if meta != nil {
+	if meta := h.Meta(); meta != nil {
 		all = append(all, &meta.replica)
 	}
 	for _, g := range h.Groups() {
@@ -250,7 +244,8 @@ func (h *Host) AnswerConfirm(items []transport.ConfirmItem) []bool {
 	answers := make([]bool, len(items))
 	for i, item := range items {
 		if item.Group == shard.MetaGroup {
-			answers[i] = h.meta != nil && h.meta.replica.sameTerm(item)
+			meta := h.Meta()
+			answers[i] = meta != nil && meta.replica.sameTerm(item)
 		} else if g := h.groups[item.Group]; g != nil {
 			answers[i] = g.replica.sameTerm(item)
 		}
