@@ -77,6 +77,26 @@ const (
 	NoMarker = false
 	// OldWatch: a client that cannot follow moves may start or restart a watch by a map that lacks shards.
 	OldWatch = false
+	// ConditionKeys: the comparisons of an atomic batch are not authorized.
+	ConditionKeys = false
+	// ElseBranch: the else branch of an atomic batch is not authorized.
+	ElseBranch = false
+	// PreviousValue: a write that reveals the stored value needs only the right to write.
+	PreviousValue = false
+	// LeaseKey: the lease that a key is attached to is not authorized.
+	LeaseKey = false
+	// RangeEnd: a range is authorized by its start alone.
+	RangeEnd = false
+	// SharedSession: a session is not bound to its user.
+	SharedSession = false
+	// CallerHeader: any connection may say on whose behalf it calls.
+	CallerHeader = false
+	// ForwardAsNode: a forwarded call runs with all rights.
+	ForwardAsNode = false
+	// StreamRights: an open scan or watch keeps the rights that it started with.
+	StreamRights = false
+	// UsageKeys: the hottest and largest keys are named to a caller who may not read them.
+	UsageKeys = false
 	// MemoryBit: when a replica applies a write of the key "{TAG}rot/ID" with its own id, a bit of the value flips in its memory. It is not a
 	// measure that is taken out, but what the comparison of replicas must find.
 	MemoryBit = false
