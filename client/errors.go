@@ -64,6 +64,11 @@ var (
 	// ErrLeaseLost means that the lease has expired, was deleted or never existed. A write that returns it was not
 	// applied.
 	ErrLeaseLost = errors.New("the lease is lost")
+	// ErrUnauthenticated means that the cluster does not accept the client's certificate or password, or that it needs
+	// one. The client does not retry.
+	ErrUnauthenticated = errors.New("not authenticated")
+	// ErrPermissionDenied means that the user's roles do not allow the request. The client does not retry.
+	ErrPermissionDenied = errors.New("permission denied")
 	// ErrClosed means that the client, watch, lease or lock was closed. Nothing was written.
 	ErrClosed = errors.New("closed")
 )
@@ -263,6 +268,9 @@ var reasons = map[ostrakapb.Reason]struct {
 	ostrakapb.Reason_REASON_MEMORY:           {remedy: giveUp, build: memoryError},
 	ostrakapb.Reason_REASON_CROSS_SLOT:       {remedy: giveUp, build: crossSlotError},
 	ostrakapb.Reason_REASON_NO_LEASE:         {err: ErrLeaseLost, remedy: giveUp},
+
+	ostrakapb.Reason_REASON_UNAUTHENTICATED:   {err: ErrUnauthenticated, remedy: giveUp},
+	ostrakapb.Reason_REASON_PERMISSION_DENIED: {err: ErrPermissionDenied, remedy: giveUp},
 }
 
 func limitError(d *ostrakapb.ErrorDetail) error {

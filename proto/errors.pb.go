@@ -77,61 +77,69 @@ const (
 	Reason_REASON_TOO_OLD Reason = 40
 	// The snapshot of a ScanView has expired or was dropped. Restart the scan.
 	Reason_REASON_VIEW_LOST Reason = 90
+	// The caller has no valid certificate or password, or its user does not exist. Do not retry.
+	Reason_REASON_UNAUTHENTICATED Reason = 100
+	// The caller's roles do not allow the request. Do not retry.
+	Reason_REASON_PERMISSION_DENIED Reason = 101
 )
 
 // Enum value maps for Reason.
 var (
 	Reason_name = map[int32]string{
-		0:  "REASON_UNSPECIFIED",
-		1:  "REASON_NOT_BOOTSTRAPPED",
-		2:  "REASON_NOT_LEADER",
-		3:  "REASON_STALE_EPOCH",
-		4:  "REASON_NO_LEADER",
-		5:  "REASON_OVERLOADED",
-		6:  "REASON_DRAINING",
-		7:  "REASON_OUTCOME_UNKNOWN",
-		8:  "REASON_LIMIT",
-		9:  "REASON_INVALID",
-		10: "REASON_NOT_INTEGER",
-		11: "REASON_OVERFLOW",
-		12: "REASON_ALREADY_MEMBER",
-		13: "REASON_WRONG_CLUSTER",
-		14: "REASON_DEADLINE",
-		15: "REASON_UNSUPPORTED",
-		16: "REASON_SESSION_UNKNOWN",
-		17: "REASON_RESULT_FORGOTTEN",
-		20: "REASON_COMPACTED",
-		24: "REASON_MEMORY",
-		28: "REASON_NO_LEASE",
-		32: "REASON_CROSS_SLOT",
-		40: "REASON_TOO_OLD",
-		90: "REASON_VIEW_LOST",
+		0:   "REASON_UNSPECIFIED",
+		1:   "REASON_NOT_BOOTSTRAPPED",
+		2:   "REASON_NOT_LEADER",
+		3:   "REASON_STALE_EPOCH",
+		4:   "REASON_NO_LEADER",
+		5:   "REASON_OVERLOADED",
+		6:   "REASON_DRAINING",
+		7:   "REASON_OUTCOME_UNKNOWN",
+		8:   "REASON_LIMIT",
+		9:   "REASON_INVALID",
+		10:  "REASON_NOT_INTEGER",
+		11:  "REASON_OVERFLOW",
+		12:  "REASON_ALREADY_MEMBER",
+		13:  "REASON_WRONG_CLUSTER",
+		14:  "REASON_DEADLINE",
+		15:  "REASON_UNSUPPORTED",
+		16:  "REASON_SESSION_UNKNOWN",
+		17:  "REASON_RESULT_FORGOTTEN",
+		20:  "REASON_COMPACTED",
+		24:  "REASON_MEMORY",
+		28:  "REASON_NO_LEASE",
+		32:  "REASON_CROSS_SLOT",
+		40:  "REASON_TOO_OLD",
+		90:  "REASON_VIEW_LOST",
+		100: "REASON_UNAUTHENTICATED",
+		101: "REASON_PERMISSION_DENIED",
 	}
 	Reason_value = map[string]int32{
-		"REASON_UNSPECIFIED":      0,
-		"REASON_NOT_BOOTSTRAPPED": 1,
-		"REASON_NOT_LEADER":       2,
-		"REASON_STALE_EPOCH":      3,
-		"REASON_NO_LEADER":        4,
-		"REASON_OVERLOADED":       5,
-		"REASON_DRAINING":         6,
-		"REASON_OUTCOME_UNKNOWN":  7,
-		"REASON_LIMIT":            8,
-		"REASON_INVALID":          9,
-		"REASON_NOT_INTEGER":      10,
-		"REASON_OVERFLOW":         11,
-		"REASON_ALREADY_MEMBER":   12,
-		"REASON_WRONG_CLUSTER":    13,
-		"REASON_DEADLINE":         14,
-		"REASON_UNSUPPORTED":      15,
-		"REASON_SESSION_UNKNOWN":  16,
-		"REASON_RESULT_FORGOTTEN": 17,
-		"REASON_COMPACTED":        20,
-		"REASON_MEMORY":           24,
-		"REASON_NO_LEASE":         28,
-		"REASON_CROSS_SLOT":       32,
-		"REASON_TOO_OLD":          40,
-		"REASON_VIEW_LOST":        90,
+		"REASON_UNSPECIFIED":       0,
+		"REASON_NOT_BOOTSTRAPPED":  1,
+		"REASON_NOT_LEADER":        2,
+		"REASON_STALE_EPOCH":       3,
+		"REASON_NO_LEADER":         4,
+		"REASON_OVERLOADED":        5,
+		"REASON_DRAINING":          6,
+		"REASON_OUTCOME_UNKNOWN":   7,
+		"REASON_LIMIT":             8,
+		"REASON_INVALID":           9,
+		"REASON_NOT_INTEGER":       10,
+		"REASON_OVERFLOW":          11,
+		"REASON_ALREADY_MEMBER":    12,
+		"REASON_WRONG_CLUSTER":     13,
+		"REASON_DEADLINE":          14,
+		"REASON_UNSUPPORTED":       15,
+		"REASON_SESSION_UNKNOWN":   16,
+		"REASON_RESULT_FORGOTTEN":  17,
+		"REASON_COMPACTED":         20,
+		"REASON_MEMORY":            24,
+		"REASON_NO_LEASE":          28,
+		"REASON_CROSS_SLOT":        32,
+		"REASON_TOO_OLD":           40,
+		"REASON_VIEW_LOST":         90,
+		"REASON_UNAUTHENTICATED":   100,
+		"REASON_PERMISSION_DENIED": 101,
 	}
 )
 
@@ -410,7 +418,7 @@ const file_ostraka_v1_errors_proto_rawDesc = "" +
 	"\rshard_time_ms\x18\r \x01(\x03R\vshardTimeMs\x12#\n" +
 	"\rnever_applied\x18\x0e \x01(\bR\fneverApplied\x12\x12\n" +
 	"\x04node\x18\x14 \x01(\tR\x04node\x12\x12\n" +
-	"\x04keys\x18  \x03(\fR\x04keys*\xb7\x04\n" +
+	"\x04keys\x18  \x03(\fR\x04keys*\xf1\x04\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_NOT_BOOTSTRAPPED\x10\x01\x12\x15\n" +
@@ -436,7 +444,9 @@ const file_ostraka_v1_errors_proto_rawDesc = "" +
 	"\x0fREASON_NO_LEASE\x10\x1c\x12\x15\n" +
 	"\x11REASON_CROSS_SLOT\x10 \x12\x12\n" +
 	"\x0eREASON_TOO_OLD\x10(\x12\x14\n" +
-	"\x10REASON_VIEW_LOST\x10Z*M\n" +
+	"\x10REASON_VIEW_LOST\x10Z\x12\x1a\n" +
+	"\x16REASON_UNAUTHENTICATED\x10d\x12\x1c\n" +
+	"\x18REASON_PERMISSION_DENIED\x10e*M\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10OUTCOME_NOT_DONE\x10\x01\x12\x13\n" +

@@ -55,6 +55,10 @@ var statusTable = []statusRow{
 	{is: raftfsm.ErrResultForgotten, code: codes.Unknown, reason: ostrakapb.Reason_REASON_RESULT_FORGOTTEN, outcome: outcomeUnknown},
 	{is: reqerr.ErrPanicked, code: codes.Internal, reason: ostrakapb.Reason_REASON_UNSPECIFIED, outcome: outcomeUnknown},
 
+	{is: reqerr.ErrUnauthenticated, code: codes.Unauthenticated, reason: ostrakapb.Reason_REASON_UNAUTHENTICATED, outcome: notDone},
+	{is: reqerr.ErrDenied, code: codes.PermissionDenied, reason: ostrakapb.Reason_REASON_PERMISSION_DENIED, outcome: notDone},
+	{is: reqerr.ErrLoginPending, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},
+
 	{is: reqerr.ErrNotBootstrapped, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
 	{is: reqerr.ErrBootstrapUnfinished, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_BOOTSTRAPPED, outcome: notDone},
 	{is: reqerr.ErrStarting, code: codes.Unavailable, reason: ostrakapb.Reason_REASON_NO_LEADER, outcome: notDone, retryAfter: electionPause},

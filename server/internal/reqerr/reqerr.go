@@ -41,6 +41,12 @@ var (
 	ErrUnsupported = errors.New("not supported by this node")
 	// ErrPanicked is all that a caller is told about a panic. The log has the stack.
 	ErrPanicked = errors.New("internal error")
+	// ErrUnauthenticated refuses a caller whose identity is missing or invalid.
+	ErrUnauthenticated = errors.New("not authenticated")
+	// ErrDenied refuses a request that the caller's roles do not allow.
+	ErrDenied = errors.New("permission denied")
+	// ErrLoginPending refuses a request because the caller's password is not checked yet. A retry can succeed.
+	ErrLoginPending = errors.New("the password is not checked yet")
 	// ErrField matches every *FieldError.
 	ErrField = errors.New("invalid field")
 	// ErrLimit matches every *LimitError.
