@@ -10,6 +10,7 @@ const (
 	sessionsLevel = 2 // below it writes have none
 	batchesLevel  = 3
 	leasesLevel   = 3
+	restoreLevel  = 4
 )
 
 // heardOfLevel notes the cluster's format level. It never goes back, though a node that is behind may tell less.

@@ -39,7 +39,9 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			request := message.ProtoReflect().Mutable(field).Message()
 			result, err := invokeUnary(t.Context(), conn, message)
 			method := strings.TrimSuffix(string(field.Message().Name()), "Request")
-			if err != nil || conn.method != "/ostraka.v1.KV/"+method {
+			if method == "Restore" { // it has no unary method
+				result = &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Restore{Restore: &ostrakapb.RestoreResponse{}}}
+			} else if err != nil || conn.method != "/ostraka.v1.KV/"+method {
 				t.Fatalf("as a unary RPC: %q, %v", conn.method, err)
 			}
 			if _, ok := reflect.TypeFor[*Client]().MethodByName(method); !ok {
@@ -54,7 +56,7 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			if want := strings.ReplaceAll(string(field.Name()), "_", "-"); op.name != want {
 				t.Errorf("named %q, want %q", op.name, want)
 			}
-			if op.inBatch == nil && op != ttlOp && op != atomicOp { // nodes take these two in no batch
+			if op.inBatch == nil && op != ttlOp && op != atomicOp && op != restoreOp { // nodes take these in no batch
 				t.Error("it cannot be part of a batch")
 			}
 			results := result.ProtoReflect()

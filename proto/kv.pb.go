@@ -1729,6 +1729,167 @@ func (x *TouchResponse) GetVersion() uint64 {
 	return 0
 }
 
+// RestoreRequest writes a key as a backup holds it. It is an operation of Batch and Pipeline, and has no method of its
+// own. It is safe to repeat. Watches of the shard end with REASON_COMPACTED. Needs the admin right and format level 4.
+type RestoreRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	Key    []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Value  []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// The key's version, at most floor. An existing key whose version would go back gets a new one instead. 0: write
+	// nothing, and only raise the counter.
+	Version uint64 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
+	// When the key expires, as Unix time in milliseconds; 0: never. Cannot be combined with lease.
+	DeadlineMs int64 `protobuf:"varint,5,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	// As in SetRequest.
+	Lease []byte `protobuf:"bytes,6,opt,name=lease,proto3" json:"lease,omitempty"`
+	// The shard's write counter is raised to this, at most 2^62. Use the same for all keys of one restore.
+	Floor         uint64 `protobuf:"varint,7,opt,name=floor,proto3" json:"floor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRequest) Reset() {
+	*x = RestoreRequest{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRequest) ProtoMessage() {}
+
+func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
+func (*RestoreRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RestoreRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RestoreRequest) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *RestoreRequest) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *RestoreRequest) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+type RestoreResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard's write counter afterwards; 0 if the key was left out.
+	Version uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The key was left out: its deadline has passed, or it exists with a version above floor.
+	Expired       bool `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`
+	Newer         bool `protobuf:"varint,3,opt,name=newer,proto3" json:"newer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreResponse) Reset() {
+	*x = RestoreResponse{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreResponse) ProtoMessage() {}
+
+func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
+func (*RestoreResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RestoreResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RestoreResponse) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *RestoreResponse) GetNewer() bool {
+	if x != nil {
+		return x.Newer
+	}
+	return false
+}
+
 // Comparison checks the state of a key.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1745,7 +1906,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[23]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1918,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[23]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1931,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Comparison) GetKey() []byte {
@@ -1843,7 +2004,7 @@ func (*Comparison_Value) isComparison_Expected() {}
 // "{order-7}:total", puts keys into the same slot.
 //
 // The comparisons are evaluated first. If all hold, or there are none, then_ops run; otherwise else_ops. The lists
-// may contain get and any write except atomic. Headers and read options inside them are ignored. Each operation
+// may contain get and any write except atomic and restore. Headers and read options inside them are ignored. Each operation
 // sees the effects of earlier ones. If one fails (its condition is not met, a value is not an integer, a required
 // key is missing), nothing is written. Getting or deleting a missing key is not a failure.
 type AtomicRequest struct {
@@ -1858,7 +2019,7 @@ type AtomicRequest struct {
 
 func (x *AtomicRequest) Reset() {
 	*x = AtomicRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[24]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2031,7 @@ func (x *AtomicRequest) String() string {
 func (*AtomicRequest) ProtoMessage() {}
 
 func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[24]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2044,7 @@ func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicRequest.ProtoReflect.Descriptor instead.
 func (*AtomicRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AtomicRequest) GetHeader() *Header {
@@ -1933,7 +2094,7 @@ type AtomicResponse struct {
 
 func (x *AtomicResponse) Reset() {
 	*x = AtomicResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2106,7 @@ func (x *AtomicResponse) String() string {
 func (*AtomicResponse) ProtoMessage() {}
 
 func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2119,7 @@ func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicResponse.ProtoReflect.Descriptor instead.
 func (*AtomicResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AtomicResponse) GetMet() bool {
@@ -2018,6 +2179,7 @@ type Op struct {
 	//	*Op_Persist
 	//	*Op_Touch
 	//	*Op_Atomic
+	//	*Op_Restore
 	Op            isOp_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2025,7 +2187,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2199,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2212,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Op) GetOp() isOp_Op {
@@ -2159,6 +2321,15 @@ func (x *Op) GetAtomic() *AtomicRequest {
 	return nil
 }
 
+func (x *Op) GetRestore() *RestoreRequest {
+	if x != nil {
+		if x, ok := x.Op.(*Op_Restore); ok {
+			return x.Restore
+		}
+	}
+	return nil
+}
+
 type isOp_Op interface {
 	isOp_Op()
 }
@@ -2207,6 +2378,10 @@ type Op_Atomic struct {
 	Atomic *AtomicRequest `protobuf:"bytes,11,opt,name=atomic,proto3,oneof"`
 }
 
+type Op_Restore struct {
+	Restore *RestoreRequest `protobuf:"bytes,12,opt,name=restore,proto3,oneof"`
+}
+
 func (*Op_Get) isOp_Op() {}
 
 func (*Op_Ttl) isOp_Op() {}
@@ -2229,6 +2404,8 @@ func (*Op_Touch) isOp_Op() {}
 
 func (*Op_Atomic) isOp_Op() {}
 
+func (*Op_Restore) isOp_Op() {}
+
 type OpResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -2244,6 +2421,7 @@ type OpResult struct {
 	//	*OpResult_Persist
 	//	*OpResult_Touch
 	//	*OpResult_Atomic
+	//	*OpResult_Restore
 	//	*OpResult_Error
 	Result        isOpResult_Result `protobuf_oneof:"result"`
 	unknownFields protoimpl.UnknownFields
@@ -2252,7 +2430,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2442,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2455,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OpResult) GetResult() isOpResult_Result {
@@ -2386,6 +2564,15 @@ func (x *OpResult) GetAtomic() *AtomicResponse {
 	return nil
 }
 
+func (x *OpResult) GetRestore() *RestoreResponse {
+	if x != nil {
+		if x, ok := x.Result.(*OpResult_Restore); ok {
+			return x.Restore
+		}
+	}
+	return nil
+}
+
 func (x *OpResult) GetError() *ErrorDetail {
 	if x != nil {
 		if x, ok := x.Result.(*OpResult_Error); ok {
@@ -2443,6 +2630,10 @@ type OpResult_Atomic struct {
 	Atomic *AtomicResponse `protobuf:"bytes,11,opt,name=atomic,proto3,oneof"`
 }
 
+type OpResult_Restore struct {
+	Restore *RestoreResponse `protobuf:"bytes,12,opt,name=restore,proto3,oneof"`
+}
+
 type OpResult_Error struct {
 	Error *ErrorDetail `protobuf:"bytes,15,opt,name=error,proto3,oneof"`
 }
@@ -2469,6 +2660,8 @@ func (*OpResult_Touch) isOpResult_Result() {}
 
 func (*OpResult_Atomic) isOpResult_Result() {}
 
+func (*OpResult_Restore) isOpResult_Result() {}
+
 func (*OpResult_Error) isOpResult_Result() {}
 
 type BatchRequest struct {
@@ -2481,7 +2674,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2686,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2699,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BatchRequest) GetHeader() *Header {
@@ -2533,7 +2726,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +2738,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +2751,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BatchResponse) GetResults() []*OpResult {
@@ -2579,7 +2772,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2784,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2797,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PipelineRequest) GetHeader() *Header {
@@ -2635,7 +2828,7 @@ type PipelineCall struct {
 
 func (x *PipelineCall) Reset() {
 	*x = PipelineCall{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +2840,7 @@ func (x *PipelineCall) String() string {
 func (*PipelineCall) ProtoMessage() {}
 
 func (x *PipelineCall) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +2853,7 @@ func (x *PipelineCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineCall.ProtoReflect.Descriptor instead.
 func (*PipelineCall) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PipelineCall) GetNumber() uint64 {
@@ -2695,7 +2888,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2900,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2913,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
@@ -2747,7 +2940,7 @@ type PipelineAnswer struct {
 
 func (x *PipelineAnswer) Reset() {
 	*x = PipelineAnswer{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2759,7 +2952,7 @@ func (x *PipelineAnswer) String() string {
 func (*PipelineAnswer) ProtoMessage() {}
 
 func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2772,7 +2965,7 @@ func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineAnswer.ProtoReflect.Descriptor instead.
 func (*PipelineAnswer) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PipelineAnswer) GetNumber() uint64 {
@@ -2817,7 +3010,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2829,7 +3022,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2842,7 +3035,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ScanRequest) GetHeader() *Header {
@@ -2943,7 +3136,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3148,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3161,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Item) GetKey() []byte {
@@ -3023,7 +3216,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3035,7 +3228,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +3241,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -3226,7 +3419,20 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\fR\x03key\"?\n" +
 	"\rTouchResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"x\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\xcb\x01\n" +
+	"\x0eRestoreRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12\x1f\n" +
+	"\vdeadline_ms\x18\x05 \x01(\x03R\n" +
+	"deadlineMs\x12\x14\n" +
+	"\x05lease\x18\x06 \x01(\fR\x05lease\x12\x14\n" +
+	"\x05floor\x18\a \x01(\x04R\x05floor\"[\n" +
+	"\x0fRestoreResponse\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x18\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x14\n" +
+	"\x05newer\x18\x03 \x01(\bR\x05newer\"x\n" +
 	"\n" +
 	"Comparison\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
@@ -3246,7 +3452,7 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\bR\x04done\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
 	"\aresults\x18\x05 \x03(\v2\x14.ostraka.v1.OpResultR\aresults\x12\x16\n" +
-	"\x06failed\x18\x06 \x01(\rR\x06failed\"\xd6\x04\n" +
+	"\x06failed\x18\x06 \x01(\rR\x06failed\"\x8e\x05\n" +
 	"\x02Op\x12*\n" +
 	"\x03get\x18\x01 \x01(\v2\x16.ostraka.v1.GetRequestH\x00R\x03get\x12*\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x16.ostraka.v1.TTLRequestH\x00R\x03ttl\x12*\n" +
@@ -3259,8 +3465,9 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\apersist\x18\t \x01(\v2\x1a.ostraka.v1.PersistRequestH\x00R\apersist\x120\n" +
 	"\x05touch\x18\n" +
 	" \x01(\v2\x18.ostraka.v1.TouchRequestH\x00R\x05touch\x123\n" +
-	"\x06atomic\x18\v \x01(\v2\x19.ostraka.v1.AtomicRequestH\x00R\x06atomicB\x04\n" +
-	"\x02op\"\x9c\x05\n" +
+	"\x06atomic\x18\v \x01(\v2\x19.ostraka.v1.AtomicRequestH\x00R\x06atomic\x126\n" +
+	"\arestore\x18\f \x01(\v2\x1a.ostraka.v1.RestoreRequestH\x00R\arestoreB\x04\n" +
+	"\x02op\"\xd5\x05\n" +
 	"\bOpResult\x12+\n" +
 	"\x03get\x18\x01 \x01(\v2\x17.ostraka.v1.GetResponseH\x00R\x03get\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x17.ostraka.v1.TTLResponseH\x00R\x03ttl\x12+\n" +
@@ -3273,7 +3480,8 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\apersist\x18\t \x01(\v2\x1b.ostraka.v1.PersistResponseH\x00R\apersist\x121\n" +
 	"\x05touch\x18\n" +
 	" \x01(\v2\x19.ostraka.v1.TouchResponseH\x00R\x05touch\x124\n" +
-	"\x06atomic\x18\v \x01(\v2\x1a.ostraka.v1.AtomicResponseH\x00R\x06atomic\x12/\n" +
+	"\x06atomic\x18\v \x01(\v2\x1a.ostraka.v1.AtomicResponseH\x00R\x06atomic\x127\n" +
+	"\arestore\x18\f \x01(\v2\x1b.ostraka.v1.RestoreResponseH\x00R\arestore\x12/\n" +
 	"\x05error\x18\x0f \x01(\v2\x17.ostraka.v1.ErrorDetailH\x00R\x05errorB\b\n" +
 	"\x06result\"\\\n" +
 	"\fBatchRequest\x12*\n" +
@@ -3362,7 +3570,7 @@ func file_ostraka_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_ostraka_v1_kv_proto_goTypes = []any{
 	(ReadLevel)(0),                // 0: ostraka.v1.ReadLevel
 	(*Header)(nil),                // 1: ostraka.v1.Header
@@ -3388,25 +3596,27 @@ var file_ostraka_v1_kv_proto_goTypes = []any{
 	(*PersistResponse)(nil),       // 21: ostraka.v1.PersistResponse
 	(*TouchRequest)(nil),          // 22: ostraka.v1.TouchRequest
 	(*TouchResponse)(nil),         // 23: ostraka.v1.TouchResponse
-	(*Comparison)(nil),            // 24: ostraka.v1.Comparison
-	(*AtomicRequest)(nil),         // 25: ostraka.v1.AtomicRequest
-	(*AtomicResponse)(nil),        // 26: ostraka.v1.AtomicResponse
-	(*Op)(nil),                    // 27: ostraka.v1.Op
-	(*OpResult)(nil),              // 28: ostraka.v1.OpResult
-	(*BatchRequest)(nil),          // 29: ostraka.v1.BatchRequest
-	(*BatchResponse)(nil),         // 30: ostraka.v1.BatchResponse
-	(*PipelineRequest)(nil),       // 31: ostraka.v1.PipelineRequest
-	(*PipelineCall)(nil),          // 32: ostraka.v1.PipelineCall
-	(*PipelineResponse)(nil),      // 33: ostraka.v1.PipelineResponse
-	(*PipelineAnswer)(nil),        // 34: ostraka.v1.PipelineAnswer
-	(*ScanRequest)(nil),           // 35: ostraka.v1.ScanRequest
-	(*Item)(nil),                  // 36: ostraka.v1.Item
-	(*ScanResponse)(nil),          // 37: ostraka.v1.ScanResponse
-	(*ErrorDetail)(nil),           // 38: ostraka.v1.ErrorDetail
-	(*PositionRequest)(nil),       // 39: ostraka.v1.PositionRequest
-	(*WatchRequest)(nil),          // 40: ostraka.v1.WatchRequest
-	(*PositionResponse)(nil),      // 41: ostraka.v1.PositionResponse
-	(*WatchResponse)(nil),         // 42: ostraka.v1.WatchResponse
+	(*RestoreRequest)(nil),        // 24: ostraka.v1.RestoreRequest
+	(*RestoreResponse)(nil),       // 25: ostraka.v1.RestoreResponse
+	(*Comparison)(nil),            // 26: ostraka.v1.Comparison
+	(*AtomicRequest)(nil),         // 27: ostraka.v1.AtomicRequest
+	(*AtomicResponse)(nil),        // 28: ostraka.v1.AtomicResponse
+	(*Op)(nil),                    // 29: ostraka.v1.Op
+	(*OpResult)(nil),              // 30: ostraka.v1.OpResult
+	(*BatchRequest)(nil),          // 31: ostraka.v1.BatchRequest
+	(*BatchResponse)(nil),         // 32: ostraka.v1.BatchResponse
+	(*PipelineRequest)(nil),       // 33: ostraka.v1.PipelineRequest
+	(*PipelineCall)(nil),          // 34: ostraka.v1.PipelineCall
+	(*PipelineResponse)(nil),      // 35: ostraka.v1.PipelineResponse
+	(*PipelineAnswer)(nil),        // 36: ostraka.v1.PipelineAnswer
+	(*ScanRequest)(nil),           // 37: ostraka.v1.ScanRequest
+	(*Item)(nil),                  // 38: ostraka.v1.Item
+	(*ScanResponse)(nil),          // 39: ostraka.v1.ScanResponse
+	(*ErrorDetail)(nil),           // 40: ostraka.v1.ErrorDetail
+	(*PositionRequest)(nil),       // 41: ostraka.v1.PositionRequest
+	(*WatchRequest)(nil),          // 42: ostraka.v1.WatchRequest
+	(*PositionResponse)(nil),      // 43: ostraka.v1.PositionResponse
+	(*WatchResponse)(nil),         // 44: ostraka.v1.WatchResponse
 }
 var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	1,  // 0: ostraka.v1.GetRequest.header:type_name -> ostraka.v1.Header
@@ -3425,84 +3635,87 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	1,  // 13: ostraka.v1.ExpireRequest.header:type_name -> ostraka.v1.Header
 	1,  // 14: ostraka.v1.PersistRequest.header:type_name -> ostraka.v1.Header
 	1,  // 15: ostraka.v1.TouchRequest.header:type_name -> ostraka.v1.Header
-	1,  // 16: ostraka.v1.AtomicRequest.header:type_name -> ostraka.v1.Header
-	24, // 17: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
-	27, // 18: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
-	27, // 19: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
-	28, // 20: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
-	2,  // 21: ostraka.v1.Op.get:type_name -> ostraka.v1.GetRequest
-	4,  // 22: ostraka.v1.Op.ttl:type_name -> ostraka.v1.TTLRequest
-	7,  // 23: ostraka.v1.Op.set:type_name -> ostraka.v1.SetRequest
-	10, // 24: ostraka.v1.Op.delete:type_name -> ostraka.v1.DeleteRequest
-	12, // 25: ostraka.v1.Op.compare_and_set:type_name -> ostraka.v1.CompareAndSetRequest
-	14, // 26: ostraka.v1.Op.increment:type_name -> ostraka.v1.IncrementRequest
-	16, // 27: ostraka.v1.Op.append:type_name -> ostraka.v1.AppendRequest
-	18, // 28: ostraka.v1.Op.expire:type_name -> ostraka.v1.ExpireRequest
-	20, // 29: ostraka.v1.Op.persist:type_name -> ostraka.v1.PersistRequest
-	22, // 30: ostraka.v1.Op.touch:type_name -> ostraka.v1.TouchRequest
-	25, // 31: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
-	3,  // 32: ostraka.v1.OpResult.get:type_name -> ostraka.v1.GetResponse
-	5,  // 33: ostraka.v1.OpResult.ttl:type_name -> ostraka.v1.TTLResponse
-	9,  // 34: ostraka.v1.OpResult.set:type_name -> ostraka.v1.SetResponse
-	11, // 35: ostraka.v1.OpResult.delete:type_name -> ostraka.v1.DeleteResponse
-	13, // 36: ostraka.v1.OpResult.compare_and_set:type_name -> ostraka.v1.CompareAndSetResponse
-	15, // 37: ostraka.v1.OpResult.increment:type_name -> ostraka.v1.IncrementResponse
-	17, // 38: ostraka.v1.OpResult.append:type_name -> ostraka.v1.AppendResponse
-	19, // 39: ostraka.v1.OpResult.expire:type_name -> ostraka.v1.ExpireResponse
-	21, // 40: ostraka.v1.OpResult.persist:type_name -> ostraka.v1.PersistResponse
-	23, // 41: ostraka.v1.OpResult.touch:type_name -> ostraka.v1.TouchResponse
-	26, // 42: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
-	38, // 43: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
-	1,  // 44: ostraka.v1.BatchRequest.header:type_name -> ostraka.v1.Header
-	27, // 45: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
-	28, // 46: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
-	1,  // 47: ostraka.v1.PipelineRequest.header:type_name -> ostraka.v1.Header
-	32, // 48: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
-	27, // 49: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
-	34, // 50: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
-	28, // 51: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
-	1,  // 52: ostraka.v1.ScanRequest.header:type_name -> ostraka.v1.Header
-	0,  // 53: ostraka.v1.ScanRequest.level:type_name -> ostraka.v1.ReadLevel
-	36, // 54: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
-	2,  // 55: ostraka.v1.KV.Get:input_type -> ostraka.v1.GetRequest
-	4,  // 56: ostraka.v1.KV.TTL:input_type -> ostraka.v1.TTLRequest
-	7,  // 57: ostraka.v1.KV.Set:input_type -> ostraka.v1.SetRequest
-	10, // 58: ostraka.v1.KV.Delete:input_type -> ostraka.v1.DeleteRequest
-	12, // 59: ostraka.v1.KV.CompareAndSet:input_type -> ostraka.v1.CompareAndSetRequest
-	14, // 60: ostraka.v1.KV.Increment:input_type -> ostraka.v1.IncrementRequest
-	16, // 61: ostraka.v1.KV.Append:input_type -> ostraka.v1.AppendRequest
-	18, // 62: ostraka.v1.KV.Expire:input_type -> ostraka.v1.ExpireRequest
-	20, // 63: ostraka.v1.KV.Persist:input_type -> ostraka.v1.PersistRequest
-	22, // 64: ostraka.v1.KV.Touch:input_type -> ostraka.v1.TouchRequest
-	29, // 65: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
-	25, // 66: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
-	31, // 67: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
-	35, // 68: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
-	35, // 69: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
-	39, // 70: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
-	40, // 71: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
-	3,  // 72: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
-	5,  // 73: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
-	9,  // 74: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
-	11, // 75: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
-	13, // 76: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
-	15, // 77: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
-	17, // 78: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
-	19, // 79: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
-	21, // 80: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
-	23, // 81: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
-	30, // 82: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
-	26, // 83: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
-	33, // 84: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
-	37, // 85: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
-	37, // 86: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
-	41, // 87: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
-	42, // 88: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
-	72, // [72:89] is the sub-list for method output_type
-	55, // [55:72] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	1,  // 16: ostraka.v1.RestoreRequest.header:type_name -> ostraka.v1.Header
+	1,  // 17: ostraka.v1.AtomicRequest.header:type_name -> ostraka.v1.Header
+	26, // 18: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
+	29, // 19: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
+	29, // 20: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
+	30, // 21: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
+	2,  // 22: ostraka.v1.Op.get:type_name -> ostraka.v1.GetRequest
+	4,  // 23: ostraka.v1.Op.ttl:type_name -> ostraka.v1.TTLRequest
+	7,  // 24: ostraka.v1.Op.set:type_name -> ostraka.v1.SetRequest
+	10, // 25: ostraka.v1.Op.delete:type_name -> ostraka.v1.DeleteRequest
+	12, // 26: ostraka.v1.Op.compare_and_set:type_name -> ostraka.v1.CompareAndSetRequest
+	14, // 27: ostraka.v1.Op.increment:type_name -> ostraka.v1.IncrementRequest
+	16, // 28: ostraka.v1.Op.append:type_name -> ostraka.v1.AppendRequest
+	18, // 29: ostraka.v1.Op.expire:type_name -> ostraka.v1.ExpireRequest
+	20, // 30: ostraka.v1.Op.persist:type_name -> ostraka.v1.PersistRequest
+	22, // 31: ostraka.v1.Op.touch:type_name -> ostraka.v1.TouchRequest
+	27, // 32: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
+	24, // 33: ostraka.v1.Op.restore:type_name -> ostraka.v1.RestoreRequest
+	3,  // 34: ostraka.v1.OpResult.get:type_name -> ostraka.v1.GetResponse
+	5,  // 35: ostraka.v1.OpResult.ttl:type_name -> ostraka.v1.TTLResponse
+	9,  // 36: ostraka.v1.OpResult.set:type_name -> ostraka.v1.SetResponse
+	11, // 37: ostraka.v1.OpResult.delete:type_name -> ostraka.v1.DeleteResponse
+	13, // 38: ostraka.v1.OpResult.compare_and_set:type_name -> ostraka.v1.CompareAndSetResponse
+	15, // 39: ostraka.v1.OpResult.increment:type_name -> ostraka.v1.IncrementResponse
+	17, // 40: ostraka.v1.OpResult.append:type_name -> ostraka.v1.AppendResponse
+	19, // 41: ostraka.v1.OpResult.expire:type_name -> ostraka.v1.ExpireResponse
+	21, // 42: ostraka.v1.OpResult.persist:type_name -> ostraka.v1.PersistResponse
+	23, // 43: ostraka.v1.OpResult.touch:type_name -> ostraka.v1.TouchResponse
+	28, // 44: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
+	25, // 45: ostraka.v1.OpResult.restore:type_name -> ostraka.v1.RestoreResponse
+	40, // 46: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
+	1,  // 47: ostraka.v1.BatchRequest.header:type_name -> ostraka.v1.Header
+	29, // 48: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
+	30, // 49: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
+	1,  // 50: ostraka.v1.PipelineRequest.header:type_name -> ostraka.v1.Header
+	34, // 51: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
+	29, // 52: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
+	36, // 53: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
+	30, // 54: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
+	1,  // 55: ostraka.v1.ScanRequest.header:type_name -> ostraka.v1.Header
+	0,  // 56: ostraka.v1.ScanRequest.level:type_name -> ostraka.v1.ReadLevel
+	38, // 57: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
+	2,  // 58: ostraka.v1.KV.Get:input_type -> ostraka.v1.GetRequest
+	4,  // 59: ostraka.v1.KV.TTL:input_type -> ostraka.v1.TTLRequest
+	7,  // 60: ostraka.v1.KV.Set:input_type -> ostraka.v1.SetRequest
+	10, // 61: ostraka.v1.KV.Delete:input_type -> ostraka.v1.DeleteRequest
+	12, // 62: ostraka.v1.KV.CompareAndSet:input_type -> ostraka.v1.CompareAndSetRequest
+	14, // 63: ostraka.v1.KV.Increment:input_type -> ostraka.v1.IncrementRequest
+	16, // 64: ostraka.v1.KV.Append:input_type -> ostraka.v1.AppendRequest
+	18, // 65: ostraka.v1.KV.Expire:input_type -> ostraka.v1.ExpireRequest
+	20, // 66: ostraka.v1.KV.Persist:input_type -> ostraka.v1.PersistRequest
+	22, // 67: ostraka.v1.KV.Touch:input_type -> ostraka.v1.TouchRequest
+	31, // 68: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
+	27, // 69: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
+	33, // 70: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
+	37, // 71: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
+	37, // 72: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
+	41, // 73: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
+	42, // 74: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
+	3,  // 75: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
+	5,  // 76: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
+	9,  // 77: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
+	11, // 78: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
+	13, // 79: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
+	15, // 80: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
+	17, // 81: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
+	19, // 82: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
+	21, // 83: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
+	23, // 84: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
+	32, // 85: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
+	28, // 86: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
+	35, // 87: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
+	39, // 88: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
+	39, // 89: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
+	43, // 90: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
+	44, // 91: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
+	75, // [75:92] is the sub-list for method output_type
+	58, // [58:75] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_kv_proto_init() }
@@ -3517,12 +3730,12 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Condition_IfExists)(nil),
 		(*Condition_IfVersion)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[23].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
 		(*Comparison_Exists)(nil),
 		(*Comparison_Version)(nil),
 		(*Comparison_Value)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
 		(*Op_Get)(nil),
 		(*Op_Ttl)(nil),
 		(*Op_Set)(nil),
@@ -3534,8 +3747,9 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Op_Persist)(nil),
 		(*Op_Touch)(nil),
 		(*Op_Atomic)(nil),
+		(*Op_Restore)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
 		(*OpResult_Get)(nil),
 		(*OpResult_Ttl)(nil),
 		(*OpResult_Set)(nil),
@@ -3547,16 +3761,17 @@ func file_ostraka_v1_kv_proto_init() {
 		(*OpResult_Persist)(nil),
 		(*OpResult_Touch)(nil),
 		(*OpResult_Atomic)(nil),
+		(*OpResult_Restore)(nil),
 		(*OpResult_Error)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[34].OneofWrappers = []any{}
+	file_ostraka_v1_kv_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_kv_proto_rawDesc), len(file_ostraka_v1_kv_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

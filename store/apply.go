@@ -47,6 +47,8 @@ func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 		result.Status = s.applyWrite(t, slot, hash, op, &o, &held, current)
 	case effectRemove:
 		result.Status = s.applyRemove(t, hash, op, current)
+	case effectRestore:
+		result.Status = s.applyRestore(t, slot, hash, op, &o, &held, current)
 	}
 	if result.Status == StatusOK {
 		result.Version, result.Number = s.version, o.number

@@ -61,6 +61,10 @@ var commands = [256]command{
 	OpBatch: {
 		name: "atomic", level: 3, flags: Standalone | Compound | Writes | MayGrow,
 	},
+	OpRestore: {
+		name: "restore", level: 4, flags: Standalone | Writes | MayGrow | AdminOnly, args: needsRestore,
+		eval: evalRestore, grows: restoreGrows,
+	},
 }
 
 // condAloneLevel is the first format level whose log entries can hold CondAlone.
@@ -77,6 +81,7 @@ const (
 	MayGrow                        // may need more memory; Store.Grows says whether a given op does
 	Appends                        // copies the stored value, so its cost depends on that value's size
 	ReturnsValue                   // returns the stored value even without Op.ReturnPrevious
+	AdminOnly                      // is for administrators, whatever its key
 
 	needsKey   // a missing key gives StatusNotFound, without evaluation
 	missingOK  // StatusNotFound does not abort a batch
@@ -95,6 +100,7 @@ const (
 	takesKeepTTL
 	needsLease
 	takesCondAlone
+	needsRestore // and takes a lease
 )
 
 // OpKinds lists the kinds that this build knows, in ascending order.

@@ -99,6 +99,9 @@ func sampleOp(k OpKind) Op {
 	if commands[k].args&needsLease != 0 {
 		op.Lease = []byte("lease")
 	}
+	if commands[k].args&needsRestore != 0 {
+		op.Restore = &Restore{Version: 1, Floor: 1}
+	}
 	return op
 }
 
@@ -109,7 +112,7 @@ func TestFlagsMatchEvaluation(t *testing.T) {
 			continue
 		}
 		op, old := sampleOp(k), []byte("7")
-		if err := op.validate(InBatch); err != nil {
+		if err := op.validate(commands[k].flags & anywhere); err != nil {
 			t.Fatalf("%v: %v", k, err)
 		}
 		missing := evaluate(&op, nil, 1, 100, nil)
@@ -194,6 +197,9 @@ func TestCommandsDoNotAllocate(t *testing.T) {
 		n := testing.AllocsPerRun(100, func() {
 			s.Apply(1, &reset)
 			s.Grows(1, &op)
+			if op.Restore != nil {
+				op.Restore.Floor = s.Version()
+			}
 			if r := s.Apply(1, &op); r.Status != StatusOK {
 				t.Fatalf("%v: %v", k, r.Status)
 			}

@@ -28,9 +28,10 @@ type input struct {
 type effect uint8
 
 const (
-	effectNone   effect = iota // nothing is written and the version counter stays
-	effectWrite                // the key gets outcome.value and outcome.life
-	effectRemove               // the key is deleted
+	effectNone    effect = iota // nothing is written and the version counter stays
+	effectWrite                 // the key gets outcome.value and outcome.life
+	effectRemove                // the key is deleted
+	effectRestore               // as effectWrite, but with the version of Op.Restore
 )
 
 // outcome is what an op will do, computed before anything is written. Unless status is StatusOK, the rest is zero.

@@ -97,7 +97,7 @@ func (s *Store) importDelete(t *table, hash uint64, held *record) {
 // So before the first such import, the view is handed a copy of all that it shows of the slot, and reads that instead
 // of the table. Mostly the slot was empty at the freeze, and the copy costs nothing.
 func (s *Store) handOverLocked(t *table, slot uint16, version Version) {
-	// A range view shows owned slots only, so this one was hidden and is imported into without having been dropped.
+	// A range view that reads the slot is aborted: the item is being restored, or the slot was hidden and not dropped.
 	for i := len(s.ranges) - 1; i >= 0; i-- {
 		if v := s.ranges[i]; version <= v.version && v.readsLocked(slot) {
 			v.breakLocked()

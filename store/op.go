@@ -42,6 +42,7 @@ const (
 	OpAttach        OpKind = 9  // write Value, and let the key live as long as Lease, a key of the slot, does
 	OpGet           OpKind = 12 // read a key, in a Batch only
 	OpBatch         OpKind = 13 // do a Batch
+	OpRestore       OpKind = 14 // write Value as an item of a backup: see Restore
 )
 
 // Condition restricts an op to a state of its key. The numbers stand in log entries.
@@ -62,7 +63,7 @@ type Op struct {
 	Key   []byte
 	Value []byte // OpSet, OpAttach, OpCompareAndSet, OpAppend
 	Old   []byte // OpCompareAndSet
-	Lease []byte // OpAttach: not Key itself
+	Lease []byte // OpAttach, OpRestore: not Key itself
 	Delta int64  // OpIncrement
 
 	// TTL is the key's life from the store's time on, in milliseconds. OpSet: 0 means that the key does
@@ -82,6 +83,8 @@ type Op struct {
 
 	// Batch is what an OpBatch does. Of the other fields it has only Key, which is the batch's FirstKey.
 	Batch *Batch
+	// Restore is set for an OpRestore.
+	Restore *Restore
 }
 
 // Errors of Op.Validate.
@@ -114,7 +117,9 @@ func (op *Op) validate(where Flags) error {
 		op.KeepTTL && (op.TTL != 0 || !takes(takesKeepTTL)):
 		return ErrTTLInvalid
 	case op.ValueBytesMax < 0,
-		takes(needsLease) != (len(op.Lease) > 0), len(op.Lease) > 0 && bytes.Equal(op.Lease, op.Key),
+		takes(needsLease) && len(op.Lease) == 0,
+		len(op.Lease) > 0 && (!takes(needsLease|needsRestore) || bytes.Equal(op.Lease, op.Key)),
+		takes(needsRestore) && !op.Restore.valid(len(op.Lease) > 0),
 		// CondAlone is checked against the store, which does not yet hold the keys that a batch attaches.
 		op.Condition == CondAlone && (where == InBatch || !takes(takesCondAlone)):
 		return ErrOpInvalid
@@ -174,7 +179,7 @@ type Result struct {
 	Status Status
 
 	// Version is the key's version after the op. Where nothing was written that is its current version, 0
-	// if it does not exist. After a delete it is the counter's value at the delete.
+	// if it does not exist. After a delete or a restore it is the write counter's value.
 	Version Version
 
 	// Number is, with StatusOK: OpIncrement the new value, OpAppend the new length in bytes, OpPersist 1

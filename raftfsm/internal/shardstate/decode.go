@@ -149,6 +149,13 @@ func (r *entryReader) opFlags(op *store.Op) {
 func (r *entryReader) opRest(op *store.Op) {
 	op.Key = r.Bytes()
 	op.Value = r.Bytes()
+	if op.Kind == store.OpRestore {
+		op.Lease = r.Bytes()
+		op.Restore = &store.Restore{Floor: store.Version(r.Int()), ExpiresAt: store.Time(r.Int()),
+			Version: store.Version(r.Uint())}
+		op.ValueBytesMax = int(r.UintMax(1 << 40))
+		return
+	}
 	if op.Kind == store.OpAttach {
 		op.Lease = r.Bytes()
 	} else {

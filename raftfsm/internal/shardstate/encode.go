@@ -216,6 +216,13 @@ func appendOp(b []byte, op *store.Op, session *Session) []byte {
 func appendOpRest(b []byte, op *store.Op) []byte {
 	b = codec.AppendBytes(b, op.Key)
 	b = codec.AppendBytes(b, op.Value)
+	if r := op.Restore; r != nil {
+		b = codec.AppendBytes(b, op.Lease)
+		b = codec.AppendInt(b, int64(r.Floor))
+		b = codec.AppendInt(b, int64(r.ExpiresAt))
+		b = codec.AppendUint(b, uint64(r.Version))
+		return codec.AppendUint(b, uint64(op.ValueBytesMax))
+	}
 	if op.Kind == store.OpAttach {
 		b = codec.AppendBytes(b, op.Lease)
 	} else {

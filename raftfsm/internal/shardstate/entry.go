@@ -41,6 +41,9 @@ import (
 // An attach (9) has its lease in place of old. The second form is a batch: if, then and else, with ops of the first
 // form. Bits 2 and 3 of flags are free.
 //
+// A restore (14), of format level 4, has its lease in place of old, its floor in place of delta, and in place of ttl
+// its deadline by the wall clock.
+//
 // An unknown format, kind or number of fields stops the replica.
 const (
 	// entryWall is the format of clock and move entries, the highest.

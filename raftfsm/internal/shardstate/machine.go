@@ -227,6 +227,9 @@ func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *sto
 			return notRefused
 		}
 	}
+	if op.Restore != nil && m.Offset() != nil {
+		op.Restore.Shift(-*m.Offset()) // from the wall clock to shard time
+	}
 	s.ApplyInto(result, slot, op)
 	m.flipBit(s, op.Key)
 	if result.Status == store.StatusNotOwned && m.Move().Fences(slot) {

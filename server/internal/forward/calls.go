@@ -116,7 +116,7 @@ func (r *Router) split(m *Message) (groups []*group) {
 	for _, c := range m.Calls {
 		q, size := requestOf(c.Op), proto.Size(c.Op)
 		key := groupKey{shardOf(routes, q), accessOf(q)}
-		unary := m.Full != nil && (size > bytesMax || writeReturnsValues(q))
+		unary := m.Full != nil && c.Op.GetRestore() == nil && (size > bytesMax || writeReturnsValues(q))
 		g := open[key]
 		if unary || g == nil || len(g.calls) == limits.BatchOpsMax || g.bytes+size > bytesMax {
 			g = &group{message: m, groupKey: key, unary: unary}

@@ -26,7 +26,8 @@ func TestOperationsAreNamedAlike(t *testing.T) {
 		op.ProtoReflect().Mutable(field)
 		method := methods.ByName(protoreflect.Name(strings.TrimSuffix(string(field.Message().Name()), "Request")))
 		result := results.ByName(field.Name())
-		if method == nil || result == nil || method.Input() != field.Message() || method.Output() != result.Message() {
+		if op.GetRestore() == nil && // it has no method, and is forwarded in a Batch
+			(method == nil || result == nil || method.Input() != field.Message() || method.Output() != result.Message()) {
 			t.Errorf("%s: no method and result of its name", field.Name())
 		}
 		if _, ok := keyOf(requestOf(op)); !ok || field.Message().Fields().ByName("header") == nil {

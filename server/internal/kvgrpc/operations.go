@@ -51,6 +51,9 @@ func operationTable() []operation {
 		storeRow("Touch", (*pb.Op).GetTouch, decodeTouch, func(o outcome) *pb.OpResult {
 			return &pb.OpResult{Result: &pb.OpResult_Touch{Touch: encodeTouch(o)}}
 		}, store.OpTouch),
+		storeRow("Restore", (*pb.Op).GetRestore, decodeRestore, func(o outcome) *pb.OpResult {
+			return &pb.OpResult{Result: &pb.OpResult_Restore{Restore: encodeRestore(o)}}
+		}, store.OpRestore),
 	}
 }
 
@@ -217,6 +220,31 @@ func decodeTouch(op *store.Op, r *pb.TouchRequest) error {
 
 func encodeTouch(o outcome) *pb.TouchResponse {
 	return &pb.TouchResponse{Found: o.ok(), Version: uint64(o.Version)}
+}
+
+// decodeRestore has no unary method: adding one to KV would break Go types that implement its generated interfaces.
+func decodeRestore(op *store.Op, r *pb.RestoreRequest) error {
+	op.Kind, op.Key, op.Value, op.Lease = store.OpRestore, r.GetKey(), r.GetValue(), r.GetLease()
+	op.Restore = &store.Restore{Version: store.Version(r.GetVersion()), ExpiresAt: store.Time(r.GetDeadlineMs()),
+		Floor: store.Version(r.GetFloor())}
+	switch {
+	case op.Restore.Floor > store.VersionFloorMax:
+		return reqerr.Field("floor", "must be at most 2^62")
+	case r.GetVersion() > r.GetFloor():
+		return reqerr.Field("version", "must not be above floor")
+	case r.GetDeadlineMs() < 0:
+		return reqerr.Field("deadline_ms", "must not be negative")
+	case r.GetDeadlineMs() != 0 && len(op.Lease) > 0:
+		return reqerr.Field("lease", "cannot be combined with deadline_ms: the key expires with its lease")
+	}
+	return nil
+}
+
+func encodeRestore(o outcome) *pb.RestoreResponse {
+	if o.ok() {
+		return &pb.RestoreResponse{Version: uint64(o.Version)}
+	}
+	return &pb.RestoreResponse{Expired: o.Status == store.StatusNotFound, Newer: o.Status == store.StatusConditionNotMet}
 }
 
 func decodeCondition(op *store.Op, c *pb.Condition) error {

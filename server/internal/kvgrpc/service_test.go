@@ -70,14 +70,15 @@ func TestEveryOperationHasACompleteRow(t *testing.T) {
 			continue
 		}
 		method := methods.ByName(protoreflect.Name(row.method))
-		if method == nil || method.Input() != field.Message() {
+		// Restore is newer than the service, to which no method can be added.
+		if row.method != "Restore" && (method == nil || method.Input() != field.Message()) {
 			t.Errorf("%s: %q is not its unary method", field.Name(), row.method)
 			continue
 		}
 		for _, result := range emptyResults(t, row, op) {
 			m := result.ProtoReflect()
 			got := m.WhichOneof(m.Descriptor().Oneofs().Get(0))
-			if got == nil || got.Name() != field.Name() || got.Message() != method.Output() {
+			if got == nil || got.Name() != field.Name() || method != nil && got.Message() != method.Output() {
 				t.Errorf("%s is answered with %v", field.Name(), result)
 			}
 		}

@@ -1,0 +1,83 @@
+package store
+
+// VersionFloorMax bounds Restore.Floor, so that the write counter cannot overflow.
+const VersionFloorMax Version = 1 << 62
+
+// Restore is what an OpRestore has beside key, value and lease: the rest of an item from a backup.
+type Restore struct {
+	// Version is the item's, at most Floor. With 0 the operation only raises the write counter.
+	Version Version
+	// ExpiresAt is the item's deadline; 0: it has none, or has a lease.
+	ExpiresAt Time
+	// Floor is the same for all items of one restore, and is no lower than any version that existed when it began.
+	// The write counter is raised to it. So a key with a higher version was written since, and is left alone.
+	Floor Version
+}
+
+func (r *Restore) valid(attached bool) bool {
+	return r != nil && r.Version <= r.Floor && r.Floor <= VersionFloorMax &&
+		r.ExpiresAt >= 0 && (r.ExpiresAt == 0 || !attached)
+}
+
+// Shift adds d to the deadline, to take it from one clock to another.
+func (r *Restore) Shift(d Time) {
+	if shifts(r.ExpiresAt) {
+		r.ExpiresAt = max(r.ExpiresAt+d, 1)
+	}
+}
+
+func evalRestore(in input) outcome {
+	o := written(in.op.Value, life{expiresAt: in.op.Restore.ExpiresAt})
+	if len(in.op.Lease) > 0 {
+		o.life = attachedTo(in.op.Lease)
+	}
+	o.effect = effectRestore
+	return o
+}
+
+func restoreGrows(op *Op, m Meta, p Presence) bool {
+	return op.Restore != nil && op.Restore.Version != 0 && attachGrows(op, m, p)
+}
+
+// applyRestore writes an item of a backup. Repeating it changes no key.
+//
+// StatusNotFound means that the item's deadline has passed, and StatusConditionNotMet that the key was written after
+// the restore began.
+func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outcome, held, current *record) Status {
+	item := op.Restore
+	s.RaiseVersion(item.Floor)
+	switch {
+	case item.Version == 0:
+		return StatusOK
+	case item.ExpiresAt != 0 && item.ExpiresAt <= s.time:
+		return StatusNotFound
+	case current.versionOrZero() > item.Floor:
+		return StatusConditionNotMet
+	}
+	if status := s.admitsWrite(t, slot, op, o, held, current); status != StatusOK {
+		return status
+	}
+	if current == nil && held.ref != 0 && t.attached > 0 {
+		s.endAttached(t, held)
+	}
+	next := record{key: op.Key, value: o.value, life: o.life, slot: slot, version: item.Version}
+	// A key's version never goes back, and never stands for two values.
+	if v := current.versionOrZero(); v > item.Version || v == item.Version && string(current.value) != string(o.value) {
+		next.version = s.version + 1
+	}
+	cell := s.compose(held, &next, nil)
+	checksum, heldChecksum := next.checksum(), held.checksumOrZero()
+
+	// A change's position is its key's version, which this one's is not. Watches learn that they have missed changes.
+	if s.history != nil {
+		s.history.Reset(behindVersion(s.version + 1))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.handOverLocked(t, slot, next.version)
+	s.version++
+	s.noteWriteLocked(t, slot, hash, next.key)
+	s.replaceLocked(t, hash, held, &next, cell, heldChecksum, checksum)
+	s.compactLocked()
+	return StatusOK
+}
