@@ -1,6 +1,9 @@
 package shard
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // WithMoved is the map at the next epoch in which slots have moved. fromVersion and toVersion become the SlotsVersion
 // of the two shards. Errors: ErrInvalidMap, unless both shards exist and the source owns all the slots.
@@ -45,6 +48,18 @@ func (m *Map) WithMoved(move SlotMove, fromVersion, toVersion uint64) (*Map, err
 // HasShardsSince reports whether the map has a shard that the map of an earlier epoch lacks.
 func (m *Map) HasShardsSince(epoch Epoch) bool {
 	return slices.ContainsFunc(m.shards, func(s Shard) bool { return s.CreatedEpoch > epoch })
+}
+
+// CheckRanges returns nil if ranges are in order, disjoint, within the slots, and none is empty.
+func CheckRanges(ranges []Range) error {
+	end := uint16(0)
+	for _, r := range ranges {
+		if r.From < end || r.From >= r.To || r.To > SlotCount {
+			return fmt.Errorf("slots [%d, %d) are empty, out of range or out of order", r.From, r.To)
+		}
+		end = r.To
+	}
+	return nil
 }
 
 // SlotsIn lists the slots of ranges, in their order.

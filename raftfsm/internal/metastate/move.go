@@ -90,12 +90,8 @@ func (s *ClusterState) checkMoves() error {
 		if len(m.Ranges) == 0 {
 			return fmt.Errorf("move %d has no slots", m.ID)
 		}
-		end := uint16(0)
-		for _, r := range m.Ranges {
-			if r.From < end || r.From >= r.To || r.To > shard.SlotCount {
-				return fmt.Errorf("move %d: slots [%d, %d) are empty, out of range or out of order", m.ID, r.From, r.To)
-			}
-			end = r.To
+		if err := shard.CheckRanges(m.Ranges); err != nil {
+			return fmt.Errorf("move %d: %w", m.ID, err)
 		}
 		for _, slot := range shard.SlotsIn(m.Ranges) {
 			if owner := s.Map.ShardOf(shard.Slot(slot)); owner != m.From {

@@ -62,7 +62,7 @@ func DecodeStep(data []byte) (*Step, error) {
 	if _, known := transitions[step.Kind]; !known {
 		return nil, fmt.Errorf("a move's step of kind %d", step.Kind)
 	}
-	return step, checkRanges(step.Ranges)
+	return step, shard.CheckRanges(step.Ranges)
 }
 
 // Marker is what a shard's history holds where slots have left or arrived.
@@ -84,7 +84,7 @@ func DecodeMarker(value []byte) (m Marker, err error) {
 	if err := codec.Unmarshal(value, &m); err != nil {
 		return Marker{}, err
 	}
-	return m, checkRanges(m.Ranges)
+	return m, shard.CheckRanges(m.Ranges)
 }
 
 func decodeMoveState(data []byte) (*MoveState, error) {
@@ -95,7 +95,7 @@ func decodeMoveState(data []byte) (*MoveState, error) {
 	if s.Phase == NeverMoved || s.Phase >= phases {
 		return nil, fmt.Errorf("a move in phase %d", s.Phase)
 	}
-	return s, checkRanges(s.Ranges)
+	return s, shard.CheckRanges(s.Ranges)
 }
 
 func marshal[T Step | Marker | MoveState](v *T) []byte {
@@ -104,15 +104,4 @@ func marshal[T Step | Marker | MoveState](v *T) []byte {
 		panic(err) // every field has a type that msgpack encodes
 	}
 	return data
-}
-
-func checkRanges(ranges []shard.Range) error {
-	end := uint16(0)
-	for _, r := range ranges {
-		if r.From < end || r.From >= r.To || r.To > store.SlotCount {
-			return fmt.Errorf("slots [%d, %d) are empty, out of range or out of order", r.From, r.To)
-		}
-		end = r.To
-	}
-	return nil
 }
