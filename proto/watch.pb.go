@@ -662,7 +662,11 @@ type Change struct {
 	PreviousVersion uint64 `protobuf:"varint,8,opt,name=previous_version,json=previousVersion,proto3" json:"previous_version,omitempty"`
 	Previous        []byte `protobuf:"bytes,9,opt,name=previous,proto3" json:"previous,omitempty"`
 	// Set for CHANGE_KIND_MARKER, which has no key and costs 64 bytes of credit.
-	Marker        *SlotMarker `protobuf:"bytes,10,opt,name=marker,proto3" json:"marker,omitempty"`
+	Marker *SlotMarker `protobuf:"bytes,10,opt,name=marker,proto3" json:"marker,omitempty"`
+	// The lease that the key is attached to after a set.
+	Lease []byte `protobuf:"bytes,11,opt,name=lease,proto3" json:"lease,omitempty"`
+	// time_ms by the wall clock, from which shard time can differ. Older builds send neither this nor lease.
+	WallTimeMs    int64 `protobuf:"varint,12,opt,name=wall_time_ms,json=wallTimeMs,proto3" json:"wall_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -765,6 +769,20 @@ func (x *Change) GetMarker() *SlotMarker {
 		return x.Marker
 	}
 	return nil
+}
+
+func (x *Change) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *Change) GetWallTimeMs() int64 {
+	if x != nil {
+		return x.WallTimeMs
+	}
+	return 0
 }
 
 // SlotMarker is the point in a shard's changes at which slots moved. Each move leaves one marker in either shard.
@@ -1027,7 +1045,7 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\fWatchChanges\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12,\n" +
 	"\achanges\x18\x02 \x03(\v2\x12.ostraka.v1.ChangeR\achanges\x12\x14\n" +
-	"\x05token\x18d \x01(\tR\x05token\"\xcf\x02\n" +
+	"\x05token\x18d \x01(\tR\x05token\"\x87\x03\n" +
 	"\x06Change\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.ostraka.v1.ChangeKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
@@ -1039,7 +1057,10 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x10previous_version\x18\b \x01(\x04R\x0fpreviousVersion\x12\x1a\n" +
 	"\bprevious\x18\t \x01(\fR\bprevious\x12.\n" +
 	"\x06marker\x18\n" +
-	" \x01(\v2\x16.ostraka.v1.SlotMarkerR\x06marker\"\x8c\x01\n" +
+	" \x01(\v2\x16.ostraka.v1.SlotMarkerR\x06marker\x12\x14\n" +
+	"\x05lease\x18\v \x01(\fR\x05lease\x12 \n" +
+	"\fwall_time_ms\x18\f \x01(\x03R\n" +
+	"wallTimeMs\"\x8c\x01\n" +
 	"\n" +
 	"SlotMarker\x12\x18\n" +
 	"\aarrived\x18\x01 \x01(\bR\aarrived\x12\x12\n" +

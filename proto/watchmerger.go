@@ -104,15 +104,21 @@ func (w *WatchMerger) Progress(id shard.ID, at WatchPosition) {
 
 // Pop returns the next change to deliver, which is never a marker; nil if there is none yet.
 func (w *WatchMerger) Pop() *Change {
+	_, c := w.PopWithShard()
+	return c
+}
+
+// PopWithShard is Pop, and also returns the shard that made the change.
+func (w *WatchMerger) PopWithShard() (shard.ID, *Change) {
 	if len(w.ready) == 0 {
-		return nil
+		return 0, nil
 	}
 	p := w.ready[0]
 	w.ready[0], w.ready = nil, w.ready[1:]
 	p.ready--
 	c := w.shift(p)
 	w.advance(p)
-	return c
+	return p.id, c
 }
 
 // shift removes a part's first pending change.

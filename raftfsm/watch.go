@@ -12,6 +12,8 @@ type Changes struct {
 	*store.History
 	// Ended is closed when the replica stops or begins another life: no more changes come to this history.
 	Ended <-chan struct{}
+	// WallOffset returns what Read.WallOffset does.
+	WallOffset func() store.Time
 }
 
 // Changes returns the replica's history. It begins anew when the replica does, behind the snapshot that it starts from, and goes on
@@ -24,7 +26,7 @@ func (g *Group) Changes() (Changes, error) {
 	if m.History() == nil {
 		return Changes{}, ErrNoHistory
 	}
-	return Changes{History: m.History(), Ended: l.ctx.Done()}, nil
+	return Changes{History: m.History(), Ended: l.ctx.Done(), WallOffset: l.wallOffset}, nil
 }
 
 // Position returns a position in the shard's changes that lies behind all writes acknowledged before the call, and before all that
@@ -39,4 +41,15 @@ func (g *Group) Position(ctx context.Context) (store.Position, error) {
 	}
 	_, at := r.machine.History().End()
 	return at, nil
+}
+
+// WallOffset returns the wall clock minus shard time.
+func (r *Read) WallOffset() store.Time { return r.life.wallOffset() }
+
+// wallOffset is the replicated offset. Below format level 4 there is none, and this node's clocks must do.
+func (l *life) wallOffset() store.Time {
+	if offset := l.fsm.machine.(*shardMachine).Offset(); offset != nil {
+		return *offset
+	}
+	return store.Time(l.replica.host.cfg.Clock.WallMilli()) - l.now()
 }

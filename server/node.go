@@ -160,6 +160,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
+	ostrakapb.RegisterBackupServer(s, kv.Backup())
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
 	settings.Requests = kv.RequestCounts
 	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)

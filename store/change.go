@@ -5,13 +5,15 @@ import "encoding/binary"
 // A change as a history holds it, little endian:
 //
 //	size 4 │ flags 1 │ key's length 2 │ value's length 4 │ version 8 │ index 4 │ time 8 │ expires at 8, if flagged
-//	│ previous version 8, previous value's length 4, if flagged │ key │ value │ previous value
+//	│ previous version 8, previous value's length 4, if flagged │ lease's length 2 and lease, if flagged
+//	│ key │ value │ previous value
 const (
 	changeHeaderBytes = 4 + 1 + 2 + 4 + 8 + 4 + 8
 
 	changeKindMask = 0x07
 	changeExpires  = 0x08
 	changeExisted  = 0x10
+	changeAttached = 0x20
 )
 
 // encodedBytes is the size of a change whose value is followed by a tail.
@@ -22,6 +24,9 @@ func (c *Change) encodedBytes(tail int) int {
 	}
 	if c.Existed {
 		size += 8 + 4 + len(c.Previous)
+	}
+	if len(c.Lease) > 0 {
+		size += 2 + len(c.Lease)
 	}
 	return size
 }
@@ -34,6 +39,9 @@ func (c *Change) encode(b []byte, size int, tail []byte) {
 	}
 	if c.Existed {
 		flags |= changeExisted
+	}
+	if len(c.Lease) > 0 {
+		flags |= changeAttached
 	}
 	b = binary.LittleEndian.AppendUint32(b, uint32(size))
 	b = append(b, flags)
@@ -48,6 +56,9 @@ func (c *Change) encode(b []byte, size int, tail []byte) {
 	if c.Existed {
 		b = binary.LittleEndian.AppendUint64(b, uint64(c.PreviousVersion))
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(c.Previous)))
+	}
+	if len(c.Lease) > 0 {
+		b = append(binary.LittleEndian.AppendUint16(b, uint16(len(c.Lease))), c.Lease...)
 	}
 	b = append(b, c.Key...)
 	b = append(b, c.Value...)
@@ -80,6 +91,9 @@ func (c *Change) decode(b []byte) (size int) {
 		part := b[at : at+n : at+n]
 		at += n
 		return part
+	}
+	if flags&changeAttached != 0 {
+		c.Lease = cut(int(binary.LittleEndian.Uint16(cut(2))))
 	}
 	c.Key, c.Value, c.Previous = cut(keyBytes), cut(valueBytes), cut(previousBytes)
 	return size

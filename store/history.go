@@ -55,6 +55,8 @@ type Change struct {
 	Value    []byte // ChangeSet
 	// ExpiresAt is ChangeSet's; 0: the key does not expire.
 	ExpiresAt Time
+	// Lease is the key that it is attached to after a ChangeSet; nil: none.
+	Lease []byte
 
 	// The key's state before. One that had expired and was not reaped did not exist.
 	Existed         bool

@@ -13,6 +13,7 @@ func (s *Store) note(next *record, tail []byte, current *record, index uint32) {
 	var c Change // not a literal: see applyWrite
 	c.Kind, c.Position, c.Time = ChangeSet, Position{s.version + 1, index}, s.time
 	c.Key, c.Value, c.ExpiresAt = next.key, next.value, max(next.expiresAt, 0)
+	c.Lease = next.lease
 	c.precededBy(current)
 	s.history.stage(&c, tail)
 }

@@ -28,6 +28,7 @@ type Reader interface {
 	Peek(key []byte) (m store.Meta, ok bool, err error)
 	OnWait(func())
 	TTL(store.Meta) time.Duration
+	WallOffset() store.Time
 	Meets(*raftfsm.Demand) error
 	CheckSlots(slotsVersion uint64) error
 	Seen(latest store.Version) raftfsm.Seen

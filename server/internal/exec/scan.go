@@ -36,7 +36,9 @@ type Item struct {
 	Key, Value []byte
 	Version    store.Version
 	TTL        time.Duration
-	Lease      string
+	// Deadline is the end of TTL by the wall clock, in milliseconds since the Unix epoch; 0 if there is none.
+	Deadline int64
+	Lease    string
 }
 
 // Page describes a page whose items were passed to a callback.
@@ -97,12 +99,16 @@ func (l *Limits) pageItems(asked uint32) int {
 // visitor returns the store's callback for one page. The item that reaches ScanBytesMax is included, so that a scan
 // can pass a value of any size.
 func (l *Limits) visitor(view *View, keysOnly bool, yield func(Item)) func(key, value []byte, m store.Meta) bool {
-	size := 0
+	size, offset := 0, view.reader.WallOffset()
 	return func(key, value []byte, m store.Meta) bool {
 		if keysOnly {
 			value = nil
 		}
-		yield(Item{Key: key, Value: value, Version: m.Version, TTL: view.reader.TTL(m), Lease: m.Lease})
+		item := Item{Key: key, Value: value, Version: m.Version, Lease: m.Lease}
+		if m.ExpiresAt != 0 {
+			item.TTL, item.Deadline = view.reader.TTL(m), int64(m.ExpiresAt+offset)
+		}
+		yield(item)
 		size += len(key) + len(value)
 		return size < l.ScanBytesMax
 	}

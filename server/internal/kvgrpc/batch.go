@@ -82,7 +82,7 @@ func restrictBatch(op *store.Op) error {
 // ReadOnly reports whether a unary request may return much data and can safely be carried out twice.
 func ReadOnly(request any) bool {
 	switch r := request.(type) {
-	case *pb.GetRequest, *pb.ScanRequest:
+	case *pb.GetRequest, *pb.ScanRequest, *pb.BackupScanRequest:
 		return true
 	case *pb.BatchRequest:
 		return !slices.ContainsFunc(r.GetOps(), func(op *pb.Op) bool {

@@ -68,7 +68,7 @@ func (s *Service) Watch(stream watchStream) error {
 		return err
 	}
 	s.cfg.Spawn(func() { watches.Stop(receiveWatchRequests(stream, watches)) })
-	return watches.Run(ctx, &watchSink{stream, s.cfg.Explainer, new(pb.WatchResponse)}, s.draining)
+	return watches.Run(ctx, &watchSink{stream, watches, s.cfg.Explainer, new(pb.WatchResponse)}, s.draining)
 }
 
 // clientAddress tells a client's connection from others, also if another node relays it.
@@ -128,6 +128,7 @@ func handleWatchRequest(ctx context.Context, watches *exec.WatchStream, r *pb.Wa
 // watchSink implements watch.Sink.
 type watchSink struct {
 	stream    watchStream
+	watches   *exec.WatchStream
 	explainer Explainer
 	message   *pb.WatchResponse
 }
@@ -138,7 +139,7 @@ func (s *watchSink) Change(number uint64, c *store.Change) {
 		m.Changes = append(m.Changes, &pb.WatchChanges{Watch: number})
 	}
 	last := m.Changes[len(m.Changes)-1]
-	last.Changes = append(last.Changes, encodeChange(c))
+	last.Changes = append(last.Changes, encodeChange(c, s.watches.WallOffset()))
 }
 
 func (s *watchSink) End(end watch.End) {
@@ -176,7 +177,7 @@ var changeKinds = [...]pb.ChangeKind{
 }
 
 // encodeChange copies a change, with one allocation for the messages and one for all bytes.
-func encodeChange(c *store.Change) *pb.Change {
+func encodeChange(c *store.Change, wallOffset store.Time) *pb.Change {
 	if c.Kind == store.ChangeMarker {
 		return encodeMarker(c)
 	}
@@ -184,7 +185,7 @@ func encodeChange(c *store.Change) *pb.Change {
 		change   pb.Change
 		position pb.Position
 	}
-	b := make([]byte, 0, len(c.Key)+len(c.Value)+len(c.Previous))
+	b := make([]byte, 0, len(c.Key)+len(c.Value)+len(c.Previous)+len(c.Lease))
 	clone := func(part []byte) []byte {
 		from := len(b)
 		b = append(b, part...)
@@ -194,6 +195,7 @@ func encodeChange(c *store.Change) *pb.Change {
 	m.change.Kind, m.change.Position, m.change.TimeMs = changeKinds[c.Kind], &m.position, int64(c.Time)
 	m.change.Key, m.change.Value, m.change.Previous = clone(c.Key), clone(c.Value), clone(c.Previous)
 	m.change.Existed, m.change.PreviousVersion = c.Existed, uint64(c.PreviousVersion)
+	m.change.Lease, m.change.WallTimeMs = clone(c.Lease), int64(c.Time+wallOffset)
 	if c.ExpiresAt != 0 {
 		m.change.TtlMs = int64(max(c.ExpiresAt-c.Time, 1))
 	}

@@ -120,6 +120,9 @@ func (s *Stream) Applied() store.Position {
 	return at
 }
 
+// WallOffset returns what must be added to the time of a change to make it wall-clock time.
+func (s *Stream) WallOffset() store.Time { return s.hub.changes.WallOffset() }
+
 // Create starts a watch. If that fails, the client gets an End for it. An error means that the stream must end.
 func (s *Stream) Create(spec Spec) error {
 	s.waitForBacklog()
@@ -434,7 +437,7 @@ func (s *Stream) emit(sink Sink, w *watch, c *store.Change) (cost int) {
 	sink.Change(w.number, &s.change)
 	cost = len(c.Key) + len(s.change.Value) + len(s.change.Previous) + changeOverhead
 	s.change = store.Change{} // its slices point into the history
-	s.size += cost
+	s.size += cost + len(c.Lease)
 	return cost
 }
 

@@ -180,7 +180,7 @@ func (r *Replica) SlotsState() raftfsm.SlotsState {
 func (r *Replica) Changes() (raftfsm.Changes, error) {
 	r.Lock()
 	defer r.Unlock()
-	return raftfsm.Changes{History: r.History, Ended: r.Ended}, r.ChangesErr
+	return raftfsm.Changes{History: r.History, Ended: r.Ended, WallOffset: reader{}.WallOffset}, r.ChangesErr
 }
 
 func (r *Replica) Position(context.Context) (store.Position, error) {
@@ -214,6 +214,7 @@ type reader struct {
 }
 
 func (r reader) Warm([][]byte)                   {}
+func (r reader) WallOffset() store.Time          { return 0 }
 func (r reader) OnWait(func())                   {}
 func (r reader) Age() (time.Duration, bool)      { return Age, r.stale }
 func (r reader) Seen(store.Version) raftfsm.Seen { return raftfsm.Seen{Version: r.store.Version()} }
