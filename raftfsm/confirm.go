@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,7 +31,7 @@ import (
 // dead peer delays nobody else, and what arrives meanwhile gathers into the next message.
 //
 // No more peers are asked than a majority takes, since each question costs four system calls and as many wake-ups: first
-// those that follow this node in the order of the voters, so that leaders on different nodes ask different ones, and the
+// those whose IDs follow this node's, so that leaders on different nodes ask different ones, and the
 // silent last. The others are asked when one says no or can't be reached, and after confirmPatience. A question that is
 // sent late is as good: it, too, was sent after the reads arrived.
 type confirmer struct {
@@ -91,6 +92,23 @@ type confirmation struct {
 	err     error
 	ended   bool
 	done    chan struct{}
+	// listeners get a token when done is closed, so that one goroutine can wait for the rounds of many groups.
+	listeners []chan<- struct{}
+}
+
+func (r *confirmation) notify(ended chan<- struct{}) {
+	if ended != nil {
+		r.listeners = append(r.listeners, ended)
+	}
+}
+
+func (r *confirmation) hasEnded() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // peerQuestions holds the confirmations that wait to be asked of one peer.
@@ -129,13 +147,10 @@ func (c *confirmer) close() {
 	c.workers.Wait()
 }
 
-// confirm returns the commit index that a read which began before the call must see, once a majority of the
-// voters confirmed the leadership that lead reports. voters is where to ask; lead reports them again at the
-// time of sealing, and if they differ by then the round fails rather than count the wrong majority.
-func (c *confirmer) confirm(ctx context.Context, group shard.ID, voters []voter, lead func() (leadership, error)) (uint64, error) {
-	round, err := c.join(group, voters, lead)
-	if err != nil {
-		return 0, err
+// wait returns the commit index that the reads of a round must see, once a majority has confirmed it.
+func (c *confirmer) wait(ctx context.Context, round *confirmation) (uint64, error) {
+	if round.hasEnded() {
+		return round.commit, round.err
 	}
 	select {
 	case <-round.done:
@@ -147,17 +162,23 @@ func (c *confirmer) confirm(ctx context.Context, group shard.ID, voters []voter,
 	}
 }
 
-// join returns the group's open round, or opens one and queues it for as many peers as a majority takes.
-func (c *confirmer) join(group shard.ID, voters []voter, lead func() (leadership, error)) (*confirmation, error) {
+// join returns the group's open round, or opens one and queues it for as many peers as a majority takes. voters is
+// where to ask. lead reports them again when the round is sealed, and if they differ by then the round fails rather
+// than count the wrong majority. ended, unless nil, gets a token when the round ends.
+func (c *confirmer) join(
+	group shard.ID, voters []voter, lead func() (leadership, error), ended chan<- struct{},
+) (*confirmation, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
 		return nil, ErrStopped
 	}
 	if round := c.open[group]; round != nil && sameVoters(round.voters, voters) {
+		round.notify(ended)
 		return round, nil
 	}
 	round := &confirmation{group: group, voters: voters, lead: lead, begun: time.Now(), done: make(chan struct{})}
+	round.notify(ended)
 	c.open[group] = round
 	for _, v := range voters {
 		if v.node == c.self {
@@ -178,18 +199,25 @@ func (c *confirmer) join(group shard.ID, voters []voter, lead func() (leadership
 	return round, nil
 }
 
-// inAskingOrder lists the other voters' nodes: those that come after this one first, silent ones last.
+// inAskingOrder lists the other voters' nodes by ID, in a ring that starts after this node. Silent ones come last.
+// So the groups of a node ask the same peer where they can, and share a message.
 func (c *confirmer) inAskingOrder(voters []voter, now time.Time) []shard.NodeID {
-	own := max(0, slices.IndexFunc(voters, func(v voter) bool { return v.node == c.self }))
 	nodes := make([]shard.NodeID, 0, len(voters))
-	for _, silent := range []bool{false, true} {
-		for i := range voters {
-			node := voters[(own+i)%len(voters)].node
-			if node != c.self && c.peer(node).silent(now, c.timeout) == silent && !slices.Contains(nodes, node) {
-				nodes = append(nodes, node)
-			}
+	for _, v := range voters {
+		if v.node != c.self && !slices.Contains(nodes, v.node) {
+			nodes = append(nodes, v.node)
 		}
 	}
+	rank := func(node shard.NodeID) (rank int) {
+		if c.peer(node).silent(now, c.timeout) {
+			rank += 2
+		}
+		if node < c.self {
+			rank++
+		}
+		return rank
+	}
+	slices.SortFunc(nodes, func(a, b shard.NodeID) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
 	return nodes
 }
 
@@ -370,6 +398,9 @@ func (c *confirmer) endLocked(round *confirmation, err error) {
 	round.ended = true
 	round.err = err
 	close(round.done)
+	for _, ended := range round.listeners {
+		token(ended)
+	}
 }
 
 func majority(voters []voter) int { return len(voters)/2 + 1 }

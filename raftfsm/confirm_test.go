@@ -53,6 +53,16 @@ type confirmed struct {
 	err    error
 }
 
+func (c *confirmer) confirm(
+	ctx context.Context, group shard.ID, voters []voter, lead func() (leadership, error),
+) (uint64, error) {
+	round, err := c.join(group, voters, lead, nil)
+	if err != nil {
+		return 0, err
+	}
+	return c.wait(ctx, round)
+}
+
 func confirmAsync(c *confirmer, group shard.ID, voters []voter, lead func() (leadership, error)) <-chan confirmed {
 	out := make(chan confirmed, 1)
 	go func() {

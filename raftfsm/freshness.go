@@ -265,6 +265,8 @@ type Demand struct {
 	Seen Seen
 	// AtOnce: where the read would wait for other nodes or for the log, when it is opened or at any key, it fails with ErrWouldWait.
 	AtOnce bool
+	// Round, if set, is the confirmation that a Linearizable read uses.
+	Round Round
 }
 
 // Join makes it meet another demand of the level too.

@@ -234,7 +234,7 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 			return nil, errNothingYet
 		}
 		r.age, r.aged = l.fresh.age(began)
-	} else if err := r.lead(); err != nil {
+	} else if err := r.lead(d.Round); err != nil {
 		return nil, err
 	}
 	r.layout = m.Layout()
@@ -247,18 +247,14 @@ func (g *Group) Open(ctx context.Context, d Demand) (*Read, error) {
 var errNothingYet = fmt.Errorf("%w: it has applied nothing yet", ErrTooOld)
 
 // lead waits until the leader's state may be read: it holds all that was acknowledged before the call.
-func (r *Read) lead() error {
+func (r *Read) lead(begun Round) error {
+	if begun.life == r.life && begun.confirmation != nil {
+		return r.await(begun)
+	}
 	if r.leased = r.level == Lease && r.life.hasLease(); !r.leased {
 		return r.confirm()
 	}
-	commit := r.life.raft.CommitIndex()
-	if r.life.hasApplied(commit) {
-		return nil
-	}
-	if err := r.toWait(); err != nil {
-		return err
-	}
-	return r.life.waitApplied(r.ctx, commit)
+	return r.awaitApplied(r.life.raft.CommitIndex())
 }
 
 // confirm asks a majority. Once that has answered, no lease is needed any more.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -517,25 +516,6 @@ func (l *life) currentVoters() []voter {
 // sameServers holds for two views of one published configuration: raft stores a new slice at each change.
 func sameServers(a, b []raft.Server) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
-}
-
-// readIndex waits until a read that began before the call may be answered from the machine: until a majority
-// confirmed the leader's term and the machine holds all that was committed then.
-func (l *life) readIndex(ctx context.Context) error {
-	if _, err := l.leading(); err != nil || knownbad.Confirmation {
-		return err
-	}
-	commit, err := l.replica.host.confirmer.confirm(ctx, l.replica.group, l.currentVoters(), func() (leadership, error) {
-		lead, err := l.leading()
-		if err != nil {
-			return leadership{}, err
-		}
-		return leadership{term: lead.term, commit: l.raft.CommitIndex(), voters: l.currentVoters()}, nil
-	})
-	if err != nil {
-		return err
-	}
-	return l.waitApplied(ctx, commit)
 }
 
 // waitApplied waits until the machine holds every entry up to index that it will ever see. No-ops and barriers

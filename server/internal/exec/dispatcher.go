@@ -165,6 +165,17 @@ type ReadGroup struct {
 // Shard returns the shard that the group reads.
 func (g *ReadGroup) Shard() shard.ID { return g.target.shard }
 
+// Begin starts the confirmation that linearizable reads need, so that one goroutine can wait for those of many groups.
+// It is optional. ended gets a token when the group is no longer Pending.
+func (g *ReadGroup) Begin(ended chan<- struct{}) {
+	if g.Demand.Level == raftfsm.Linearizable {
+		g.Demand.Round = g.target.replica.BeginRound(ended)
+	}
+}
+
+// Pending reports whether the confirmation that Begin started still waits for other nodes.
+func (g *ReadGroup) Pending() bool { return g.Demand.Round.Pending() }
+
 // Open waits until the group may be read. The view uses ctx for as long as it is read.
 func (g *ReadGroup) Open(ctx context.Context) (View, error) { return g.target.open(ctx, g.Demand) }
 

@@ -16,6 +16,7 @@ type Replica interface {
 	Write(ctx context.Context, op *store.Op, session raftfsm.Session) (store.Result, error)
 	Submit(writes []*raftfsm.Write) (accepted int, err error)
 	SessionTime() store.Time
+	BeginRound(ended chan<- struct{}) raftfsm.Round
 	Open(ctx context.Context, d raftfsm.Demand) (Reader, error)
 	Position(ctx context.Context) (store.Position, error)
 	NoteUse(keys [][]byte)

@@ -58,8 +58,8 @@ func writeCost(op *store.Op) int {
 // Pipeline implements pb.KVServer. Each call is answered as soon as it has ended, in any order.
 //
 //	receiver (this goroutine) ── writes ──► Replica.Submit ──► the shard's goroutine ──┐
-//	                          ── reads  ──► a reader goroutine for each group          ├─► outbox ──► sender
-//	                                        that may wait (readqueue.go) ──────────────┘              goroutine
+//	                          ── reads  ──► a reader goroutine for each message        ├─► outbox ──► sender
+//	                                        (reader.go, readqueue.go) ─────────────────┘              goroutine
 //
 // It returns when the client has closed its side and all calls are answered, or when the stream breaks. It joins its
 // goroutines even if the receiver panics.
@@ -98,13 +98,14 @@ type pipeline struct {
 	dispatcher     *exec.Dispatcher
 	ops            pb.OpReader
 	defaultTimeout time.Duration
-	unflushed      int // the cost of the calls queued since the last flush
+	unflushed      int               // the cost of the calls queued since the last flush
+	unread         []*exec.ReadGroup // see ServeReads
 
 	// readers joins the reader goroutines. Idle ones wait on groups until it is closed.
 	readers     sync.WaitGroup
-	groups      chan *exec.ReadGroup
+	groups      chan []*exec.ReadGroup
 	idleReaders atomic.Int32
-	// running joins the sender and the read queue's helpers.
+	// running joins the sender, the read queue's helpers and the goroutines of serveApart.
 	running sync.WaitGroup
 	// wake holds a token when the sender has work.
 	wake chan struct{}
@@ -129,7 +130,7 @@ type pipeline struct {
 
 func newPipeline(ctx context.Context, s *Service) *pipeline {
 	p := &pipeline{service: s, ctx: ctx, defaultTimeout: s.cfg.Executor.Limits().RequestTimeout,
-		groups: make(chan *exec.ReadGroup), wake: make(chan struct{}, 1), shares: make(map[shard.ID]*share)}
+		groups: make(chan []*exec.ReadGroup), wake: make(chan struct{}, 1), shares: make(map[shard.ID]*share)}
 	p.freed.L = &p.mu
 	p.dispatcher = s.cfg.Executor.NewDispatcher(callerOf(ctx), p)
 	return p
@@ -268,6 +269,7 @@ func (p *pipeline) flush() error {
 	p.mu.Unlock()
 	p.unflushed = 0
 	p.dispatcher.Flush()
+	p.startReader()
 	if f := p.forwarder.Load(); f != nil {
 		f.flush()
 	}

@@ -2,9 +2,9 @@ package kvgrpc
 
 import (
 	"context"
+	"errors"
 	"time"
 
-	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
@@ -25,8 +25,6 @@ const (
 	// turnsMax bounds the concurrent turns while nothing is queued. With a queue, unsent answers and turns are bounded
 	// to about two messages: enough to keep the sender busy, and more would only add delay.
 	turnsMax = 4
-	// idleReadersMax bounds the reader goroutines that are kept for reuse, with the stacks that they have grown.
-	idleReadersMax = 8
 )
 
 // readQueue is guarded by pipeline.mu.
@@ -43,7 +41,7 @@ type readQueue struct {
 type openGroup struct {
 	*exec.ReadGroup
 	view   exec.View
-	cancel context.CancelFunc // of the view's context
+	cancel context.CancelFunc // of the view's context; nil for a view that never waits
 	// answered counts the reads that are done.
 	answered int
 	queued   time.Time
@@ -66,90 +64,6 @@ func (q *readQueue) push(group openGroup, front bool) {
 func (q *readQueue) pop() {
 	g := q.first
 	q.first, g.next = g.next, nil
-}
-
-// ServeReads implements exec.Receiver. Only a group that may wait for other nodes needs a reader goroutine.
-func (p *pipeline) ServeReads(group *exec.ReadGroup) {
-	if !group.Demand.Waits() {
-		if p.serveGroup(group) {
-			p.mu.Lock()
-			p.startHelperLocked()
-			p.mu.Unlock()
-		}
-		return
-	}
-	if p.tryServeAlone(group) {
-		return
-	}
-	select {
-	case p.groups <- group:
-	default:
-		p.readers.Go(func() { p.reader(group) })
-	}
-}
-
-// reader is a reader goroutine.
-func (p *pipeline) reader(group *exec.ReadGroup) {
-	for more := true; more; {
-		if p.serveGroup(group) {
-			p.help()
-		}
-		if p.idleReaders.Add(1) > idleReadersMax {
-			p.idleReaders.Add(-1)
-			return
-		}
-		group, more = <-p.groups
-		p.idleReaders.Add(-1)
-	}
-}
-
-// tryServeAlone answers a read that seldom waits, such as one under a leader lease, if it is the stream's only call and
-// need not wait. That saves a lone caller a goroutine switch and a timer. If it returns false, nothing was done.
-func (p *pipeline) tryServeAlone(group *exec.ReadGroup) bool {
-	if group.Demand.Level == raftfsm.Linearizable || !p.hasOneCall() {
-		return false
-	}
-	view, err := group.TryOpen(p.ctx)
-	if err != nil {
-		return false
-	}
-	out := p.newAnswers()
-	if err := out.read(&view, &group.Reads[0], group.Received); err != nil {
-		pb.FreePipelineBuffer(out.buf)
-		return false
-	}
-	p.service.readDelays.Count(0, 1, 0)
-	p.put(out)
-	return true
-}
-
-func (p *pipeline) hasOneCall() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.open == 1
-}
-
-// serveGroup opens a group, and answers or queues it. It reports whether the queue has groups.
-func (p *pipeline) serveGroup(group *exec.ReadGroup) (queued bool) {
-	ctx, cancel := p.ctx, func() {}
-	if group.Demand.Waits() { // a timer costs more than a read that does not wait
-		ctx, cancel = context.WithDeadline(ctx, group.Deadline())
-	}
-	view, err := group.Open(ctx)
-	if err != nil {
-		cancel()
-		out := p.newAnswers()
-		for i := range group.Reads {
-			out.failRead(&group.Reads[i], group.Received, err)
-		}
-		p.put(out)
-		return false
-	}
-	g := openGroup{ReadGroup: group, view: view, cancel: cancel}
-	if limit, turn := p.enter(&g); turn {
-		return p.answer(&g, limit, true)
-	}
-	return true
 }
 
 // enter gives a group a turn, or queues it.
@@ -195,8 +109,18 @@ func (p *pipeline) turnFreeLocked() bool {
 func (p *pipeline) help() {
 	for more := true; more; {
 		g, limit, turn := p.dequeue()
-		more = g != nil && p.answer(g, limit, turn)
+		if g == nil {
+			return
+		}
+		more = p.answer(g, limit, turn)
+		p.wakeSender()
 	}
+}
+
+func (p *pipeline) startHelper() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.startHelperLocked()
 }
 
 func (p *pipeline) startHelperLocked() {
@@ -215,11 +139,11 @@ func (p *pipeline) yieldTurn() {
 }
 
 // answer produces one message of answers. Without a turn it only sheds reads. What is left of the group goes to the
-// front of the queue. It reports whether the queue has groups.
+// front of the queue. It reports whether the queue has groups. The caller must wake the sender.
 func (p *pipeline) answer(g *openGroup, limit raftfsm.DelayLimit, turn bool) (queued bool) {
 	out := p.newAnswers()
-	served, shed := 0, 0
-	if turn {
+	served, shed, waits := 0, 0, false
+	if turn && g.cancel != nil {
 		g.view.OnWait(func() { // logging an expiry may take long
 			if turn {
 				turn = false
@@ -238,7 +162,11 @@ func (p *pipeline) answer(g *openGroup, limit raftfsm.DelayLimit, turn bool) (qu
 			break
 		}
 		g.view.Prefetch(g.Reads, g.answered)
-		if err := out.read(&g.view, read, g.Received); err != nil {
+		err := out.read(&g.view, read, g.Received)
+		if waits = errors.Is(err, raftfsm.ErrWouldWait); waits {
+			break
+		}
+		if err != nil {
 			out.failRead(read, g.Received, err)
 		}
 		served++
@@ -246,19 +174,22 @@ func (p *pipeline) answer(g *openGroup, limit raftfsm.DelayLimit, turn bool) (qu
 	p.service.readDelays.Count(time.Duration(served)*limit.Waited(), served, shed)
 	out.tally.Flush()
 	complete := g.answered == len(g.Reads)
-	if complete {
+	switch {
+	case complete && g.cancel != nil:
 		g.cancel()
+	case waits:
+		g.Reads = g.Reads[g.answered:]
+		p.serveApart(g.ReadGroup)
 	}
 	p.mu.Lock()
 	if turn {
 		p.reads.turns--
 	}
-	if !complete {
+	if !complete && !waits {
 		p.reads.push(*g, true)
 	}
 	p.putLocked(out)
 	queued = p.reads.first != nil
 	p.mu.Unlock()
-	p.wakeSender()
 	return queued
 }

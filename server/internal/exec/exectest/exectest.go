@@ -196,6 +196,8 @@ func (r *Replica) Leader() shard.NodeID {
 	return r.LeaderID
 }
 
+func (r *Replica) BeginRound(chan<- struct{}) raftfsm.Round { return raftfsm.Round{} }
+
 func (r *Replica) Open(_ context.Context, d raftfsm.Demand) (exec.Reader, error) {
 	r.Lock()
 	defer r.Unlock()
