@@ -185,6 +185,11 @@ func Led(s *client.Status) bool {
 	return len(s.Shards) > 0 && !slices.ContainsFunc(groups(s), func(sh client.ShardStatus) bool { return sh.Leader == "" })
 }
 
+// Balanced holds for a status in which every shard is led by its preferred node.
+func Balanced(s *client.Status) bool {
+	return Led(s) && !slices.ContainsFunc(s.Shards, func(sh client.ShardStatus) bool { return sh.Leader != sh.Preferred })
+}
+
 // groups returns the shards, retired ones included.
 func groups(s *client.Status) []client.ShardStatus { return slices.Concat(s.Shards, s.RetiredShards) }
 

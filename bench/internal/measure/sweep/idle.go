@@ -26,6 +26,7 @@ const (
 type cost struct {
 	frames    float64 // messages on the streams between nodes
 	envelopes float64 // raft's messages inside them
+	syncs     float64 // of the log
 	cpu       time.Duration
 	memory    float64 // resident bytes
 	files     float64 // open files and connections
@@ -54,11 +55,7 @@ func idleCosts(ctx context.Context, opts options) error {
 				return err
 			}
 			row := func(name string, nodes ...cost) {
-				var sum cost
-				for _, n := range nodes {
-					sum = cost{sum.frames + n.frames, sum.envelopes + n.envelopes, sum.cpu + n.cpu, sum.memory + n.memory,
-						sum.files + n.files}
-				}
+				sum := sum(nodes)
 				n, seconds := float64(len(nodes)), opts.idle.Seconds()
 				fmt.Printf("| %s | %s | %.2f | %.1f | %.1f | %.0f | %.0f | %d |\n",
 					strings.Replace(opts.name(s), " shards", "", 1), name, 100*sum.cpu.Seconds()/n/seconds,
@@ -82,8 +79,7 @@ func costsOver(ctx context.Context, c *local.Cluster, d time.Duration) ([]cost, 
 	err := errors.Join(readMetrics(ctx, c, before), readCPU(c, before), rest(ctx, d), readCPU(c, after),
 		readMetrics(ctx, c, after))
 	for i, b := range before {
-		a := &after[i]
-		a.frames, a.envelopes, a.cpu = a.frames-b.frames, a.envelopes-b.envelopes, a.cpu-b.cpu
+		after[i] = after[i].since(b)
 	}
 	return after, err
 }
@@ -92,16 +88,13 @@ func costsOver(ctx context.Context, c *local.Cluster, d time.Duration) ([]cost, 
 func settle(ctx context.Context, c *local.Cluster) (uint64, error) {
 	settled, cancel := context.WithTimeout(ctx, settleMax)
 	defer cancel()
-	preferred := func(s *client.Status) bool {
-		return !slices.ContainsFunc(s.Shards, func(sh client.ShardStatus) bool { return sh.Leader != sh.Preferred })
-	}
-	if _, err := terms(settled, c, preferred); err != nil {
+	if _, err := terms(settled, c, local.Balanced); err != nil {
 		return 0, err
 	}
 	if err := rest(ctx, settleRest); err != nil {
 		return 0, err
 	}
-	return terms(settled, c, preferred)
+	return terms(settled, c, local.Balanced)
 }
 
 // terms adds up the shards' terms once the status is as wanted: each election makes it one more, at least. On a busy
@@ -134,6 +127,8 @@ func readMetrics(ctx context.Context, c *local.Cluster, into []cost) error {
 				into[i].frames += value
 			case name == "ostraka_peer_envelopes_total" && strings.Contains(labels, `"sent"`):
 				into[i].envelopes += value
+			case name == "ostraka_wal_sync_duration_seconds_count":
+				into[i].syncs = value
 			case name == "process_resident_memory_bytes":
 				into[i].memory = value
 			case name == "process_open_fds":
@@ -156,15 +151,23 @@ func readCPU(c *local.Cluster, into []cost) (err error) {
 	return nil
 }
 
-// nodesTime is the processor time that all nodes have used.
-func nodesTime(c *local.Cluster) (time.Duration, error) {
-	var sum time.Duration
-	for _, p := range c.Nodes() {
-		cpu, err := proc.CPUTime(p.Pid())
-		if err != nil {
-			return 0, err
-		}
-		sum += cpu
+// totalCost is what all nodes together have sent and used since their start.
+func totalCost(ctx context.Context, c *local.Cluster) (cost, error) {
+	nodes := make([]cost, len(c.Nodes()))
+	err := errors.Join(readMetrics(ctx, c, nodes), readCPU(c, nodes))
+	return sum(nodes), err
+}
+
+func sum(nodes []cost) (all cost) {
+	for _, n := range nodes {
+		all = cost{all.frames + n.frames, all.envelopes + n.envelopes, all.syncs + n.syncs, all.cpu + n.cpu,
+			all.memory + n.memory, all.files + n.files}
 	}
-	return sum, nil
+	return all
+}
+
+// since is what was sent and used after an earlier reading. What is held stays as it is.
+func (c cost) since(before cost) cost {
+	return cost{c.frames - before.frames, c.envelopes - before.envelopes, c.syncs - before.syncs, c.cpu - before.cpu,
+		c.memory, c.files}
 }

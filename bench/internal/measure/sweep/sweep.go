@@ -19,6 +19,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -117,6 +118,11 @@ func Run(ctx context.Context, args []string) error {
 			return fmt.Errorf("-loads %s: want writes, reads, stale or lease", l)
 		}
 	}
+	if opts.profiles != "" {
+		if err := os.MkdirAll(opts.profiles, 0o755); err != nil {
+			return err
+		}
+	}
 	run := sweep
 	switch {
 	case opts.idle > 0:
@@ -154,8 +160,8 @@ type cell struct {
 // outcome is what was measured once.
 type outcome struct {
 	bench.Result
-	// Processor time.
-	nodes, client time.Duration
+	nodes  cost
+	client time.Duration // of CPU
 }
 
 // sweep runs every combination once per round, a fresh cluster for each subject.
@@ -175,24 +181,35 @@ func sweep(ctx context.Context, opts options) error {
 		}
 	}
 	for _, l := range opts.loads {
-		fmt.Printf("\n%s: keys per second, p99 in ms, CPU µs per key of the nodes + the client; medians of %d rounds\n\n| callers |", l, opts.rounds)
-		for _, s := range opts.subjects() {
-			fmt.Printf(" %s |", opts.name(s))
-		}
-		fmt.Printf("\n|%s\n", strings.Repeat(" --- |", len(opts.subjects())+1))
-		for _, callers := range opts.callers {
-			fmt.Printf("| %d |", callers)
-			for _, s := range opts.subjects() {
-				outcomes := measured[cell{l, callers, s}]
-				fmt.Printf(" %.0f, %.1f, %.1f + %.1f |",
-					stats.MedianOf(outcomes, func(o outcome) float64 { return o.OpsPerSecond }),
-					stats.MedianOf(outcomes, func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					stats.MedianOf(outcomes, func(o outcome) float64 { return o.each(o.nodes) }), stats.MedianOf(outcomes, func(o outcome) float64 { return o.each(o.client) }))
-			}
-			fmt.Println()
-		}
+		printLoad(opts, l, measured)
 	}
 	return nil
+}
+
+// printLoad prints the medians of one kind of load. The last three columns show how well work is batched.
+func printLoad(opts options, load string, measured map[cell][]outcome) {
+	fmt.Printf("\n%s, medians of %d rounds\n\n", load, opts.rounds)
+	fmt.Println("| callers | cluster | keys/s | p99, ms | CPU µs per key, nodes + client " +
+		"| keys per Raft message | per frame | per sync |")
+	fmt.Printf("|%s\n", strings.Repeat(" --- |", 8))
+	for _, callers := range opts.callers {
+		for _, s := range opts.subjects() {
+			median := func(of func(outcome) float64) float64 {
+				return stats.MedianOf(measured[cell{load, callers, s}], of)
+			}
+			keysPer := func(count func(cost) float64) float64 {
+				return median(func(o outcome) float64 { return float64(o.Ops) / max(1, count(o.nodes)) })
+			}
+			fmt.Printf("| %d | %s | %.0f | %.1f | %.1f + %.1f | %.1f | %.1f | %.1f |\n", callers, opts.name(s),
+				median(func(o outcome) float64 { return o.OpsPerSecond }),
+				median(func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
+				median(func(o outcome) float64 { return o.each(o.nodes.cpu) }),
+				median(func(o outcome) float64 { return o.each(o.client) }),
+				keysPer(func(c cost) float64 { return c.envelopes }),
+				keysPer(func(c cost) float64 { return c.frames }),
+				keysPer(func(c cost) float64 { return c.syncs }))
+		}
+	}
 }
 
 // each is a time in µs for each key.
@@ -201,6 +218,13 @@ func (o outcome) each(all time.Duration) float64 {
 }
 
 func measure(ctx context.Context, opts options, c *local.Cluster, s subject, into map[cell][]outcome) error {
+	if s.shards > 1 { // the first leaders are a matter of chance, and fewer leading nodes are faster
+		balancing, cancel := context.WithTimeout(ctx, settleMax)
+		defer cancel()
+		if _, err := c.AwaitStatus(balancing, local.Balanced); err != nil {
+			return err
+		}
+	}
 	var d driver = ownClient{binary: s.binary, endpoints: c.Endpoints()}
 	if !opts.ownClient {
 		cl, err := client.New(ctx, c.Endpoints())
@@ -215,13 +239,13 @@ func measure(ctx context.Context, opts options, c *local.Cluster, s subject, int
 			cfg := bench.DefaultConfig()
 			cfg.Clients, cfg.Writes, cfg.Keys, cfg.Batch = callers, loads[l].writes, keys, opts.batch
 			// Warming up is a run of its own, so that the processor time is the measured run's.
-			cfg.Duration, cfg.WarmUp, cfg.Preload = time.Second, 0, cfg.Writes < 1
+			cfg.Duration, cfg.WarmUp, cfg.Preload = min(time.Second, opts.duration/4), 0, cfg.Writes < 1
 			if _, _, err := d.run(ctx, cfg, loads[l]); err != nil {
 				return err
 			}
 			cfg.Duration, cfg.Preload = opts.duration, false
 			profiled := profile(ctx, opts, c, fmt.Sprintf("%s-%d-%s", l, callers, fileName(s)), opts.duration)
-			before, err := nodesTime(c)
+			before, err := totalCost(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -229,7 +253,7 @@ func measure(ctx context.Context, opts options, c *local.Cluster, s subject, int
 			if err != nil {
 				return err
 			}
-			after, err := nodesTime(c)
+			after, err := totalCost(ctx, c)
 			if err := errors.Join(err, profiled()); err != nil {
 				return err
 			}
@@ -237,7 +261,7 @@ func measure(ctx context.Context, opts options, c *local.Cluster, s subject, int
 				log.Printf("%s, %d callers, %s: %d errors", l, callers, opts.name(s), result.Errors)
 			}
 			at := cell{l, callers, s}
-			into[at] = append(into[at], outcome{result, after - before, clientTime})
+			into[at] = append(into[at], outcome{result, after.since(before), clientTime})
 		}
 	}
 	return nil

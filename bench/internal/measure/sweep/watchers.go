@@ -55,7 +55,7 @@ func watcherCosts(ctx context.Context, opts options) error {
 						if err != nil {
 							return err
 						}
-						log.Printf("  %-5s %.0f/s, p99 %.1f ms, %.1f µs", crowd, o.OpsPerSecond, float64(o.Latency.P99)/1000, o.each(o.nodes))
+						log.Printf("  %-5s %.0f/s, p99 %.1f ms, %.1f µs", crowd, o.OpsPerSecond, float64(o.Latency.P99)/1000, o.each(o.nodes.cpu))
 						measured[crowd] = append(measured[crowd], o)
 						if crowd == "busy" {
 							heard = append(heard, float64(w.heard.Load())/opts.duration.Seconds())
@@ -74,7 +74,7 @@ func watcherCosts(ctx context.Context, opts options) error {
 			for _, crowd := range crowds {
 				fmt.Printf(" %.0f, %.1f, %.1f |", stats.MedianOf(measured[crowd], func(o outcome) float64 { return o.OpsPerSecond }),
 					stats.MedianOf(measured[crowd], func(o outcome) float64 { return float64(o.Latency.P99) / 1000 }),
-					stats.MedianOf(measured[crowd], func(o outcome) float64 { return o.each(o.nodes) }))
+					stats.MedianOf(measured[crowd], func(o outcome) float64 { return o.each(o.nodes.cpu) }))
 			}
 			fmt.Printf(" %.0f | %.1f |\n", stats.Median(heard), stats.Median(begun))
 		}
@@ -105,7 +105,7 @@ func measureCrowd(ctx context.Context, opts options, c *local.Cluster, crowd str
 	}
 	load.Duration = opts.duration
 	w.heard.Store(0)
-	before, err := nodesTime(c)
+	before, err := totalCost(ctx, c)
 	if err != nil {
 		return outcome{}, nil, err
 	}
@@ -113,7 +113,7 @@ func measureCrowd(ctx context.Context, opts options, c *local.Cluster, crowd str
 	if err != nil {
 		return outcome{}, nil, err
 	}
-	after, err := nodesTime(c)
+	after, err := totalCost(ctx, c)
 	if err := errors.Join(err, w.failure()); err != nil {
 		return outcome{}, nil, err
 	}
@@ -123,7 +123,7 @@ func measureCrowd(ctx context.Context, opts options, c *local.Cluster, crowd str
 	if crowd == "busy" && w.heard.Load() == 0 {
 		return outcome{}, nil, errors.New("watchers of the written keys received no events")
 	}
-	return outcome{result, after - before, clientTime}, w, nil
+	return outcome{result, after.since(before), clientTime}, w, nil
 }
 
 // watchers are watches of one client, each of one key, with a goroutine that reads it.
