@@ -7,9 +7,9 @@
 // So the node's workers take turns among names, and a name's attempts take turns among addresses. A flood delays others
 // by one check for each name under attack, however many attempts it sends.
 //
-// A failure keeps its place in the first queue for half a second, which bounds the rate of guesses, and rests its worker
-// for twice the time that it took, which bounds their share of the CPU. The right password is remembered as a keyed
-// digest, so that an application's many connections cost one hash.
+// A failure keeps its place in the first queue for half a second, which bounds the rate of guesses, and rests its
+// worker for twice the time that it took, which bounds their share of the CPU. The right password is remembered as a
+// keyed digest, so that an application's many connections cost one hash.
 package password
 
 import (
@@ -59,6 +59,8 @@ type Verifier struct {
 	cost Cost
 	// decoy stands in for the hash of a user who has none.
 	decoy hash
+	// matches is hash.matches. In the virtual time of tests, that would take no time.
+	matches func(hash, string) bool
 
 	bySource turns[sourceAndName]
 	byName   turns[string]
@@ -84,8 +86,8 @@ func NewVerifier(cfg Config) *Verifier {
 		cfg.Cost = DefaultCost
 	}
 	remembered, _ := lru.New[[sha256.Size]byte, struct{}](rememberedMax) // fails only for a size below 1
-	return &Verifier{cost: cfg.Cost, decoy: randomHash(cfg.Cost), workers: make(chan struct{}, cfg.Workers),
-		remembered: remembered, digestKey: []byte(rand.Text())}
+	return &Verifier{cost: cfg.Cost, decoy: randomHash(cfg.Cost), matches: hash.matches,
+		workers: make(chan struct{}, cfg.Workers), remembered: remembered, digestKey: []byte(rand.Text())}
 }
 
 // Attempt is a login.
@@ -140,7 +142,7 @@ func (v *Verifier) check(ctx context.Context, a Attempt) error {
 		stored = v.decoy
 	}
 	started := time.Now()
-	if !stored.matches(a.Password) {
+	if !v.matches(stored, a.Password) {
 		time.Sleep(restFactor * min(time.Since(started), failureDelay))
 		return ErrWrong
 	}
