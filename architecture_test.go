@@ -18,8 +18,8 @@ const module = "github.com/ostraka-db/ostraka/"
 // mayImport says what each folder's code may import of this module. A folder may import from its own top-level folder
 // too, unless it is an internal package with a row of its own. Tests may import more.
 var mayImport = map[string][]string{
-	"cmd":     {"server", "client", "bench", "raftfsm/wal"},
-	"bench":   {"client"},
+	"cmd":     {"server", "client", "bench", "raftfsm/wal", "proto/certs"},
+	"bench":   {"client", "proto/certs"},
 	"server":  {"raftfsm", "store", "shard", "proto"},
 	"raftfsm": {"store", "shard", "proto"},
 	"client":  {"shard", "proto"},
@@ -42,10 +42,11 @@ var mayImport = map[string][]string{
 		"raftfsm", "store", "shard", "proto"},
 	// A node's place in its cluster. None of these knows the request path.
 	"server/internal/connlimit": {},
+	"server/internal/tlsconn":   {"raftfsm/transport", "shard", "proto"},
 	"server/internal/identity":  {"raftfsm", "shard", "proto"},
 	"server/internal/recovery":  {"server/internal/identity", "raftfsm", "shard", "proto"},
-	"server/internal/control": {"server/internal/identity", "server/internal/reqerr", "raftfsm", "store", "shard",
-		"proto"},
+	"server/internal/control": {"server/internal/identity", "server/internal/reqerr", "server/internal/tlsconn",
+		"raftfsm", "store", "shard", "proto"},
 	"server/internal/balance": {"raftfsm", "shard"},
 	"server/internal/jobs": {"server/internal/balance", "server/internal/control", "server/internal/identity",
 		"server/internal/reqerr", "raftfsm", "shard", "proto"},

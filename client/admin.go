@@ -346,6 +346,15 @@ type NodeStatus struct {
 	MemoryOver       bool   `json:"memory_over,omitempty"`
 	// Leaving reports that the node is being removed.
 	Leaving bool `json:"leaving,omitempty"`
+	// TLSMode is "off", "allow", "prefer" or "require"; empty if the node was unreachable or its build has no TLS.
+	TLSMode string `json:"tls_mode,omitempty"`
+	// ListenAddress is that of the gRPC port. LoopbackOnly means that no port can be reached from another machine.
+	ListenAddress string `json:"listen_address,omitempty"`
+	LoopbackOnly  bool   `json:"loopback_only,omitempty"`
+	// CertificateExpires and CAExpires are zero without TLS. CertificateExpiresSoon means that one needs renewing.
+	CertificateExpires     time.Time `json:"certificate_expires,omitzero"`
+	CAExpires              time.Time `json:"ca_expires,omitzero"`
+	CertificateExpiresSoon bool      `json:"certificate_expires_soon,omitempty"`
 }
 
 // ShardStatus is one shard's state. Leader, Term, Keys and Bytes are as its leader reports them.
@@ -434,12 +443,26 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 			MemoryOver:       n.GetMemoryOver(),
 
 			Leaving: n.GetLeaving(),
+
+			TLSMode:                n.GetTlsMode(),
+			ListenAddress:          n.GetListenAddress(),
+			LoopbackOnly:           n.GetLoopbackOnly(),
+			CertificateExpires:     timeOrZero(n.GetCertificateExpiresUnix()),
+			CAExpires:              timeOrZero(n.GetCaExpiresUnix()),
+			CertificateExpiresSoon: n.GetCertificateExpiresSoon(),
 		})
 	}
 	for _, sh := range p.GetShards() {
 		s.Shards = append(s.Shards, shardStatusFromProto(sh))
 	}
 	return s
+}
+
+func timeOrZero(unix int64) time.Time {
+	if unix == 0 {
+		return time.Time{}
+	}
+	return time.Unix(unix, 0).UTC()
 }
 
 func shardStatusFromProto(p *ostrakapb.ShardStatus) ShardStatus {

@@ -16,7 +16,7 @@ func (c *config) parseEndpoints(endpoints []string) ([]string, error) {
 	var addresses []string
 	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
 	for _, endpoint := range strings.FieldsFunc(strings.Join(endpoints, ","), isSeparator) {
-		address := stripURL(endpoint)
+		address := c.stripURL(endpoint)
 		if c.dialer == nil { // a custom dialer decides for itself what an address is
 			if err := checkAddress(address); err != nil {
 				return nil, &InvalidError{Field: "endpoints", Message: fmt.Sprintf("%.100q: %v", redact(endpoint), err)}
@@ -32,9 +32,10 @@ func (c *config) parseEndpoints(endpoints []string) ([]string, error) {
 	return addresses, nil
 }
 
-// stripURL removes "http://" and a trailing slash.
-func stripURL(endpoint string) string {
-	if scheme, rest, ok := strings.Cut(endpoint, "://"); ok && strings.EqualFold(scheme, "http") {
+// stripURL removes "http://", with TLS also "https://", and a trailing slash.
+func (c *config) stripURL(endpoint string) string {
+	scheme, rest, ok := strings.Cut(endpoint, "://")
+	if ok && (strings.EqualFold(scheme, "http") || c.tls != nil && strings.EqualFold(scheme, "https")) {
 		endpoint = strings.Replace(rest, "%25", "%", 1) // a URL escapes the % of an IPv6 zone (RFC 6874)
 	}
 	return strings.TrimRight(endpoint, "/")
@@ -44,7 +45,7 @@ func stripURL(endpoint string) string {
 func checkAddress(address string) error {
 	switch scheme, _, isURL := strings.Cut(address, "://"); {
 	case isURL && strings.EqualFold(scheme, "https"):
-		return errors.New("nodes do not serve TLS; write host:port or http://host:port")
+		return errors.New("TLS needs the cluster's CA: give --certs-dir or --ca-cert, or in Go the option WithTLS")
 	case isURL:
 		return errors.New("unsupported scheme; write host:port or http://host:port")
 	case strings.Contains(address, "@"):

@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,6 +54,7 @@ type node struct {
 	// attributes describe the address to OpenTelemetry.
 	attributes []attribute.KeyValue
 	conn       *grpc.ClientConn
+	security   *nodeSecurity
 	kv         ostrakapb.KVClient
 	// pipeline carries the small operations.
 	pipeline *pipeline
@@ -132,6 +135,7 @@ func (n *node) passedOver() bool {
 // new map costs no connections.
 type pool struct {
 	dialer  func(context.Context, string) (net.Conn, error) // nil: TCP
+	tls     func() *tls.Config                              // nil: plaintext
 	options []grpc.DialOption
 	// header and beat are for the nodes' pipelines. Without a header there must be no calls over them.
 	header func() *ostrakapb.Header
@@ -157,7 +161,7 @@ func newPool(cfg *config, more ...grpc.DialOption) *pool {
 			MinConnectTimeout: connectTimeout,
 		}),
 	}
-	return &pool{dialer: cfg.dialer, options: append(options, more...), nodes: make(map[string]*node),
+	return &pool{dialer: cfg.dialer, tls: cfg.tls, options: append(options, more...), nodes: make(map[string]*node),
 		beat: min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}
 }
 
@@ -171,7 +175,8 @@ func (p *pool) node(address string) (*node, error) {
 	if p.closed {
 		return nil, ErrClosed
 	}
-	conn, err := ostrakapb.Dial(address, p.dialer, p.options...)
+	security := newNodeSecurity(p.tls, address)
+	conn, err := ostrakapb.Dial(address, p.dialer, slices.Concat(p.options, security.dialOptions())...)
 	if err != nil {
 		return nil, &InvalidError{Field: "address " + address, Message: err.Error()}
 	}
@@ -179,6 +184,7 @@ func (p *pool) node(address string) (*node, error) {
 		address:    address,
 		attributes: serverAttributes(address),
 		conn:       conn,
+		security:   security,
 		kv:         ostrakapb.NewKVClient(conn),
 		admin:      ostrakapb.NewAdminClient(conn),
 	}
@@ -204,7 +210,7 @@ func (p *pool) untilReady(ctx context.Context, wait bool, round func() error) er
 		if reported == nil || !errors.Is(err, ErrNoEndpoint) {
 			reported = err
 		}
-		again := wait && errors.Is(err, ErrUnavailable) && sleep(ctx, backOff(n))
+		again := wait && errors.Is(err, ErrUnavailable) && !p.allFailTLS() && sleep(ctx, backOff(n))
 		if deadline, _ := ctx.Deadline(); !again || time.Until(deadline) < roundMin {
 			return reported
 		}

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"slices"
@@ -42,6 +43,9 @@ type config struct {
 	waitForReady   bool
 	hedge          bool
 	hedgeAfter     time.Duration // 0: adapts
+	// tls returns the configuration for a new connection; nil: plaintext. tlsErr is why its files were not read.
+	tls    func() *tls.Config
+	tlsErr error
 	// clientID is drawn at random: two clients with one identity would be taken for each other.
 	clientID [16]byte
 }
@@ -97,6 +101,8 @@ func newConfig(opts []Option) (config, error) {
 		opt(&cfg)
 	}
 	switch {
+	case cfg.tlsErr != nil:
+		return config{}, &InvalidError{Field: "certificates", Message: cfg.tlsErr.Error()}
 	case cfg.timeout <= 0:
 		return config{}, &InvalidError{Field: "timeout", Message: "must be positive"}
 	case cfg.attemptTimeout <= 0:

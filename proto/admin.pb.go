@@ -1564,9 +1564,20 @@ type NodeStatus struct {
 	// The highest format level that the node's build reads and writes; 0: it is of before level 3.
 	FormatLevelMax uint32 `protobuf:"varint,20,opt,name=format_level_max,json=formatLevelMax,proto3" json:"format_level_max,omitempty"`
 	// The node is being removed: it gets no new replicas, and gives up those that it has.
-	Leaving       bool `protobuf:"varint,21,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Leaving bool `protobuf:"varint,21,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// "off", "allow", "prefer" or "require". Empty if the node was not reached, or its build has no TLS.
+	TlsMode string `protobuf:"bytes,60,opt,name=tls_mode,json=tlsMode,proto3" json:"tls_mode,omitempty"`
+	// The address of the gRPC port, as configured.
+	ListenAddress string `protobuf:"bytes,61,opt,name=listen_address,json=listenAddress,proto3" json:"listen_address,omitempty"`
+	// All of the node's ports can be reached from its own machine only.
+	LoopbackOnly bool `protobuf:"varint,62,opt,name=loopback_only,json=loopbackOnly,proto3" json:"loopback_only,omitempty"`
+	// When the node's certificate, and the first of the CAs above it, expire, in seconds since 1970; 0 without TLS.
+	CertificateExpiresUnix int64 `protobuf:"varint,63,opt,name=certificate_expires_unix,json=certificateExpiresUnix,proto3" json:"certificate_expires_unix,omitempty"`
+	CaExpiresUnix          int64 `protobuf:"varint,64,opt,name=ca_expires_unix,json=caExpiresUnix,proto3" json:"ca_expires_unix,omitempty"`
+	// One of the two is in its last 30 days or the last quarter of its life, whichever is shorter, or has expired.
+	CertificateExpiresSoon bool `protobuf:"varint,65,opt,name=certificate_expires_soon,json=certificateExpiresSoon,proto3" json:"certificate_expires_soon,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -1707,6 +1718,48 @@ func (x *NodeStatus) GetFormatLevelMax() uint32 {
 func (x *NodeStatus) GetLeaving() bool {
 	if x != nil {
 		return x.Leaving
+	}
+	return false
+}
+
+func (x *NodeStatus) GetTlsMode() string {
+	if x != nil {
+		return x.TlsMode
+	}
+	return ""
+}
+
+func (x *NodeStatus) GetListenAddress() string {
+	if x != nil {
+		return x.ListenAddress
+	}
+	return ""
+}
+
+func (x *NodeStatus) GetLoopbackOnly() bool {
+	if x != nil {
+		return x.LoopbackOnly
+	}
+	return false
+}
+
+func (x *NodeStatus) GetCertificateExpiresUnix() int64 {
+	if x != nil {
+		return x.CertificateExpiresUnix
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetCaExpiresUnix() int64 {
+	if x != nil {
+		return x.CaExpiresUnix
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetCertificateExpiresSoon() bool {
+	if x != nil {
+		return x.CertificateExpiresSoon
 	}
 	return false
 }
@@ -3011,7 +3064,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\x87\x04\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\x8a\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -3031,7 +3084,13 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\vmemory_over\x18\f \x01(\bR\n" +
 	"memoryOver\x12(\n" +
 	"\x10format_level_max\x18\x14 \x01(\rR\x0eformatLevelMax\x12\x18\n" +
-	"\aleaving\x18\x15 \x01(\bR\aleaving\"\xa9\x01\n" +
+	"\aleaving\x18\x15 \x01(\bR\aleaving\x12\x19\n" +
+	"\btls_mode\x18< \x01(\tR\atlsMode\x12%\n" +
+	"\x0elisten_address\x18= \x01(\tR\rlistenAddress\x12#\n" +
+	"\rloopback_only\x18> \x01(\bR\floopbackOnly\x128\n" +
+	"\x18certificate_expires_unix\x18? \x01(\x03R\x16certificateExpiresUnix\x12&\n" +
+	"\x0fca_expires_unix\x18@ \x01(\x03R\rcaExpiresUnix\x128\n" +
+	"\x18certificate_expires_soon\x18A \x01(\bR\x16certificateExpiresSoon\"\xa9\x01\n" +
 	"\rRequestCounts\x12\x14\n" +
 	"\x05reads\x18\x01 \x03(\x04R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x03(\x04R\x06writes\x12'\n" +

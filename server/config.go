@@ -46,6 +46,8 @@ type Config struct {
 	// HTTPListen is the host:port of metrics, health and, with PProf, profiles; empty: none.
 	HTTPListen string
 	PProf      bool
+	// TLS secures both ports, and the connections to other nodes.
+	TLS TLSConfig
 
 	// Sync says when a write counts as durable: SyncAlways (the default) or SyncInterval.
 	Sync string

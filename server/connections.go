@@ -152,7 +152,7 @@ func claimStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo,
 func limitHTTP(s *http.Server, inner net.Listener, total int) net.Listener {
 	var busy sync.Map // of *connlimit.Conn
 	s.ConnState = func(c net.Conn, state http.ConnState) {
-		conn := c.(*connlimit.Conn)
+		conn, _ := connlimit.FromLocalAddr(c.LocalAddr())
 		if state == http.StateActive {
 			busy.Store(conn, true)
 			conn.Use()

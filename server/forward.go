@@ -23,7 +23,7 @@ func (n *Node) newRouter() (*forward.Router, net.Listener) {
 			}
 			return "", false
 		},
-		Dial: n.cfg.Dial, DialSelf: self.DialContext, Explain: explainer{n}.Explain, Spawn: n.background.Go,
+		Dial: n.dialNode, DialSelf: self.DialContext, Explain: explainer{n}.Explain, Spawn: n.background.Go,
 		Limits: forward.Limits{BatchOpsMax: l.BatchOpsMax, BatchBytesMax: l.BatchBytesMax,
 			ScanItemsMax: l.ScanItemsMax, ScanBytesMax: l.ScanBytesMax, MessageBytesMax: l.messageBytesMax(),
 			StreamsMax: l.StreamsPerConnectionMax, RequestTimeout: l.RequestTimeout},

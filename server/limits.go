@@ -12,6 +12,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
+	"github.com/ostraka-db/ostraka/server/internal/tlsconn"
 	"github.com/ostraka-db/ostraka/server/internal/watch"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -164,8 +165,8 @@ func serverOptions(node nodeView, m *metrics, logger *slog.Logger) []grpc.Server
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTimeout}),
-		grpc.ChainUnaryInterceptor(g.unary, claimUnary),
-		grpc.ChainStreamInterceptor(g.stream, claimStream),
+		grpc.ChainUnaryInterceptor(g.unary, tlsconn.CheckUnary, claimUnary),
+		grpc.ChainStreamInterceptor(g.stream, tlsconn.CheckStream, claimStream),
 		// Stop returns once no handler runs, so that what handlers use can be closed after it.
 		grpc.WaitForHandlers(true),
 	)

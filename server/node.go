@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -23,6 +24,7 @@ import (
 	"github.com/ostraka-db/ostraka/server/internal/jobs"
 	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
 	"github.com/ostraka-db/ostraka/server/internal/recovery"
+	"github.com/ostraka-db/ostraka/server/internal/tlsconn"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -37,6 +39,9 @@ type Node struct {
 	jobs    *jobs.Service
 	health  *healthService
 	metrics *metrics
+	tls     nodeTLS
+	// exposed is set once the node listens beyond loopback.
+	exposed atomic.Bool
 	// listener is that of the gRPC port. Set by serve.
 	listener *connlimit.Listener
 	// kv is set by newGRPCServer.
@@ -45,7 +50,7 @@ type Node struct {
 	background sync.WaitGroup
 }
 
-// New checks the configuration. It opens nothing: that is Run's.
+// New checks the configuration and reads the certificates. Run opens everything else.
 func New(cfg Config) (*Node, error) {
 	full, err := cfg.withDefaults()
 	if err != nil {
@@ -55,6 +60,9 @@ func New(cfg Config) (*Node, error) {
 	n.control = control.New(n.controlConfig())
 	n.jobs = jobs.New(n.control, full.Logger)
 	n.metrics = newMetrics(n, n.control.ReplicaStatuses)
+	if err := n.setUpTLS(); err != nil {
+		return nil, err
+	}
 	return n, nil
 }
 
@@ -62,7 +70,8 @@ func (n *Node) controlConfig() control.Config {
 	c := &n.cfg
 	return control.Config{
 		ID: shard.NodeID(c.ID), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Peers: c.Peers, Join: c.Join,
-		Expect: c.BootstrapExpect, Promise: c.promise(), Dial: c.Dial, Logger: c.Logger, Fatal: c.Fatal,
+		Expect: c.BootstrapExpect, Promise: c.promise(), Dial: c.Dial, DialNode: n.dialNode,
+		Logger: c.Logger, Fatal: c.Fatal,
 		Storage: storage.Config{Dir: c.DataDir, FS: c.FS, Memory: c.Memory, SegmentBytes: c.SegmentBytes,
 			StallMax: c.stallMax, Sync: syncModes[c.Sync]},
 		Host: raftfsm.Config{Clock: c.Clock, HistoryBytes: c.WatchHistoryBytes, Timing: c.Timing, Proposer: c.Proposer,
@@ -101,7 +110,7 @@ func (n *Node) Run(ctx context.Context) (failed error) {
 
 // serve listens, starts the node's replicas, waits for ctx, and drains.
 func (n *Node) serve(ctx context.Context) error {
-	listener, err := n.cfg.Bind(n.cfg.Listen)
+	listener, err := n.bind(n.cfg.Listen)
 	if err != nil {
 		return explainListen("listen", err)
 	}
@@ -123,7 +132,8 @@ func (n *Node) serve(ctx context.Context) error {
 	defer stopHTTP()
 	served := make(chan error, 1)
 	n.background.Go(func() { served <- grpcServer.Serve(withResponseBudget(n.listener)) })
-	n.background.Go(func() { _ = grpcServer.Serve(withResponseBudget(self)) }) // it fails only if the server has stopped
+	self = tlsconn.InProcess(withResponseBudget(self))
+	n.background.Go(func() { _ = grpcServer.Serve(self) }) // it fails only if the server has stopped
 	address, _ := n.Address(n.NodeID())
 	n.cfg.Logger.Info("listening", "address", address, "incarnation", n.Incarnation())
 
@@ -134,6 +144,7 @@ func (n *Node) serve(ctx context.Context) error {
 	jobsCtx, stopJobs := context.WithCancel(ctx)
 	defer stopJobs()
 	n.background.Go(func() { n.jobs.Run(jobsCtx) })
+	n.background.Go(func() { n.followCertificates(jobsCtx) })
 	select {
 	case <-ctx.Done():
 	case err := <-served:
@@ -156,12 +167,13 @@ type operations struct {
 
 // newGRPCServer registers every service.
 func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
-	s := grpc.NewServer(serverOptions(n, n.metrics, n.cfg.Logger)...)
+	s := grpc.NewServer(append(serverOptions(n, n.metrics, n.cfg.Logger), grpc.Creds(n.tls.Credentials()))...)
 	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
 	ostrakapb.RegisterBackupServer(s, kv.Backup())
-	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store()}
+	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
+		DescribeTLS: n.describeTLS}
 	settings.Requests = kv.RequestCounts
 	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)
 	n.control.Register(s)
@@ -175,12 +187,12 @@ func (n *Node) startHTTP() (func(), error) {
 	if n.cfg.HTTPListen == "" {
 		return func() {}, nil
 	}
-	listener, err := n.cfg.Bind(n.cfg.HTTPListen)
+	listener, err := n.bind(n.cfg.HTTPListen)
 	if err != nil {
 		return nil, explainListen("http-listen", err)
 	}
 	s := newHTTPServer(newHTTPHandler(n.health, n.metrics, n.cfg.PProf))
-	listener = limitHTTP(s, listener, n.cfg.budget(nil).HTTP)
+	listener = n.tls.HTTP(s, limitHTTP(s, listener, n.cfg.budget(nil).HTTP))
 	n.background.Go(func() {
 		if err := s.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			n.cfg.Logger.Error("HTTP server failed", "error", err)

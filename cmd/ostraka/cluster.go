@@ -41,6 +41,7 @@ func (a *app) bootstrapCommand() *cobra.Command {
 	var nodes, zones []string
 	var spec client.BootstrapSpec
 	var timeout time.Duration
+	var secure security
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "bootstrap --nodes ID=HOST:PORT,…",
@@ -60,6 +61,7 @@ safe: it finishes an interrupted bootstrap, or confirms a complete one.`,
 	flags.IntVar(&spec.Replicas, "replicas", 0,
 		"replicas of each shard, 1 to 7 (default 3, or the number of nodes if that is less)")
 	flags.DurationVar(&timeout, "timeout", bootstrapTimeout, "how long to wait for all nodes")
+	settings(flags, secure.addFlags(flags)...)
 	addJSON(cmd, &asJSON)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		err := cmp.Or(inRange("shards", spec.Shards, 0, shardsMax), inRange("replicas", spec.Replicas, 0, replicasMax))
@@ -71,7 +73,7 @@ safe: it finishes an interrupted bootstrap, or confirms a complete one.`,
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 		defer cancel()
-		return a.bootstrap(ctx, spec, asJSON)
+		return a.bootstrap(ctx, spec, secure, asJSON)
 	}
 	return cmd
 }
@@ -108,12 +110,12 @@ func nodeSpecs(nodes, zones []string) ([]client.NodeSpec, error) {
 	return specs, nil
 }
 
-func (a *app) bootstrap(ctx context.Context, spec client.BootstrapSpec, asJSON bool) error {
+func (a *app) bootstrap(ctx context.Context, spec client.BootstrapSpec, secure security, asJSON bool) error {
 	endpoints := make([]string, len(spec.Nodes))
 	for i, n := range spec.Nodes {
 		endpoints[i] = n.Address
 	}
-	admin, err := client.NewAdmin(endpoints)
+	admin, err := client.NewAdmin(endpoints, secure.options()...)
 	if err != nil {
 		return err
 	}
@@ -207,6 +209,7 @@ func (a *app) printStatus(s *client.Status) error {
 				n.ID)
 		}
 	}
+	printTLSWarnings(t, s.Nodes)
 	switch next := nextLevel(s); {
 	case s.ClusterID == "":
 		fmt.Fprintln(t, "\nno cluster yet: `ostraka cluster bootstrap --nodes ID=HOST:PORT,…` creates one")

@@ -33,11 +33,12 @@ type keyValue interface {
 type connection struct {
 	endpoints []string
 	timeout   time.Duration
+	security  security
 }
 
 // options make a client wait, within the timeout, for nodes that are starting.
 func (c *connection) options() []client.Option {
-	return []client.Option{client.WithTimeout(c.timeout), client.WithWaitForReady()}
+	return append(c.security.options(), client.WithTimeout(c.timeout), client.WithWaitForReady())
 }
 
 // connect reaches a cluster through the client library.
@@ -63,7 +64,7 @@ func (c *connection) flags(cmd *cobra.Command, timeoutOf string) {
 		"comma-separated `addresses` of nodes; any one is enough")
 	flags.DurationVar(&c.timeout, flagTimeout, cmp.Or(c.timeout, client.DefaultTimeout),
 		"how long to wait for "+timeoutOf)
-	settings(flags, flagEndpoints, flagTimeout)
+	settings(flags, append(c.security.addFlags(flags), flagEndpoints, flagTimeout)...)
 }
 
 // bounded gives a whole command the timeout.

@@ -49,6 +49,7 @@ var exits = []struct {
 	{client.ErrNotFound, exitNotFound, ""},
 	{client.ErrNotBootstrapped, exitUnavailable, "`ostraka cluster bootstrap --help` has examples"},
 	{client.ErrOverloaded, exitUnavailable, "nothing was changed, trying again is safe once there is less load"},
+	{client.ErrTLS, exitError, "nothing was changed; `ostraka cert list` shows certificates, and docs/tls.md has more"},
 	{client.ErrNoEndpoint, exitUnavailable,
 		"start a node (`ostraka dev` starts a cluster), or check --endpoints (--nodes for bootstrap)"},
 	{client.ErrMemory, exitUnavailable,

@@ -123,7 +123,7 @@ type takenInput struct{}
 
 func (takenInput) Read([]byte) (int, error) { return 0, errInputTaken }
 
-// lookupEnv gives commands the repl's endpoints and timeout, unless their flags name others.
+// lookupEnv gives commands the repl's endpoints, timeout and certificates, unless their flags name others.
 func (r *repl) lookupEnv(name string) (string, bool) {
 	switch name {
 	case variable(flagEndpoints):
@@ -131,12 +131,17 @@ func (r *repl) lookupEnv(name string) (string, bool) {
 	case variable(flagTimeout):
 		return r.base.timeout.String(), true
 	}
+	for flag, value := range r.base.security.values() {
+		if name == variable(flag) {
+			return *value, true
+		}
+	}
 	return r.app.lookupEnv(name)
 }
 
 // connect shares the repl's connection with commands that do not ask for another.
 func (r *repl) connect(ctx context.Context, c connection) (keyValue, error) {
-	if slices.Equal(c.endpoints, r.base.endpoints) && c.timeout == r.base.timeout {
+	if slices.Equal(c.endpoints, r.base.endpoints) && c.timeout == r.base.timeout && c.security == r.base.security {
 		return borrowed{r.kv}, nil
 	}
 	return r.app.connect(ctx, c)

@@ -77,7 +77,7 @@ func TestReplRefusesARecreatedCluster(t *testing.T) {
 	var said strings.Builder
 	r := &repl{
 		app:  &app{err: &said, connect: connect, lookupEnv: func(string) (string, bool) { return "", false }},
-		base: connection{cluster.Endpoints(), client.DefaultTimeout},
+		base: connection{endpoints: cluster.Endpoints(), timeout: client.DefaultTimeout},
 		kv:   recreated{},
 		out:  &lineTracker{Writer: &said},
 	}

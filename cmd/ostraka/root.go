@@ -111,7 +111,7 @@ or 2GB.`,
 	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),
 		a.replCommand())
-	add(groupTools, a.benchCommand(), a.walCommand(), a.versionCommand())
+	add(groupTools, a.certCommand(), a.benchCommand(), a.walCommand(), a.versionCommand())
 	root.SetHelpCommandGroupID(groupTools)
 	root.SetCompletionCommandGroupID(groupTools)
 	a.prepare(root, fileKeys(root))

@@ -33,6 +33,7 @@ func (a *app) serverCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	serverFlags(flags, &cfg)
+	serverTLSFlags(flags, &cfg.TLS)
 	limitFlags(flags, &cfg)
 	logging.add(flags, "info")
 	var all []string

@@ -46,6 +46,8 @@ type Config struct {
 	Confirmer func([]ConfirmItem) []bool
 	// Dial opens a connection. Nil: a net.Dialer over TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// DialNode opens a connection that will carry messages, and may check that it has reached the node. Nil: Dial.
+	DialNode func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
 
 	// HeartbeatGather is how long a heartbeat, or an append without entries to a replica at rest, may wait for others to the
 	// same node; answers wait that long at most. Default 100 ms. More means fewer messages on an idle cluster, and leaders that
@@ -121,6 +123,11 @@ func (c Config) withDefaults() (Config, error) {
 		var dialer net.Dialer
 		c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", address)
+		}
+	}
+	if c.DialNode == nil {
+		c.DialNode = func(ctx context.Context, _ shard.NodeID, address string) (net.Conn, error) {
+			return c.Dial(ctx, address)
 		}
 	}
 	switch {

@@ -171,7 +171,7 @@ func (l *link) serve() error {
 	}
 	heard := newLastHeard()
 	conn, err := l.t.connect(func(ctx context.Context) (net.Conn, error) {
-		conn, err := l.t.cfg.Dial(ctx, address)
+		conn, err := l.t.cfg.DialNode(ctx, l.peer.node, address)
 		return hearingConn{conn, heard}, err
 	})
 	if err != nil {

@@ -289,7 +289,7 @@ func (p *peer) bulkTo(t *Transport, address string) (conn, old *grpc.ClientConn,
 	old = p.bulk
 	heard := newLastHeard()
 	p.bulk, err = t.connect(func(ctx context.Context) (net.Conn, error) {
-		conn, err := t.cfg.Dial(ctx, address)
+		conn, err := t.cfg.DialNode(ctx, p.node, address)
 		heard.touch() // silence counts from here
 		return hearingConn{conn, heard}, err
 	}, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: bulkSilenceMax, Timeout: bulkSilenceMax}))

@@ -58,6 +58,9 @@ type Operations interface {
 
 // Settings are the parts of a node's configuration that it reports.
 type Settings struct {
+	// DescribeTLS fills in how the node listens. It may be nil.
+	DescribeTLS func(*ostrakapb.NodeStatus)
+
 	Build, Sync string
 	Limits      store.Limits
 	// Requests returns the node's counts of requests. It may be nil.

@@ -98,6 +98,9 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	node := &ostrakapb.NodeStatus{Id: string(self), Address: address, State: stateUp, Build: s.settings.Build,
 		Incarnation: s.node.Incarnation(), FormatLevel: s.node.FormatLevel(),
 		FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync}
+	if s.settings.DescribeTLS != nil {
+		s.settings.DescribeTLS(node)
+	}
 	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), FormatLevel: s.node.FormatLevel(),
 		MetaLeader: string(s.node.MetaLeader()), Nodes: []*ostrakapb.NodeStatus{node}}
 	switch {

@@ -218,7 +218,7 @@ func (n *Node) adoptOn(ctx context.Context, spec *ostrakapb.NodeSpec, plan *ostr
 		_, err := n.adopt(plan, start)
 		return err
 	}
-	return n.withConn(spec.GetAddress(), func(conn *grpc.ClientConn) error {
+	return n.withConn(shard.NodeID(spec.GetId()), spec.GetAddress(), func(conn *grpc.ClientConn) error {
 		_, err := ostrakapb.NewRaftClient(conn).Adopt(ctx, &ostrakapb.AdoptRequest{
 			From: n.handshake(shard.NodeID(spec.GetId())), Plan: plan, Start: start})
 		return err

@@ -3,16 +3,20 @@ package control
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/server/internal/identity"
+	"github.com/ostraka-db/ostraka/server/internal/tlsconn"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -135,16 +139,26 @@ func (n *Node) hello(ctx context.Context, address string, target shard.NodeID) (
 
 func (n *Node) sendHello(ctx context.Context, address string,
 	from *ostrakapb.Handshake) (answer *ostrakapb.HelloResponse, err error) {
-	err = n.withConn(address, func(conn *grpc.ClientConn) (err error) {
-		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, from)
+	var reached peer.Peer
+	err = n.withConn("", address, func(conn *grpc.ClientConn) (err error) {
+		answer, err = ostrakapb.NewRaftClient(conn).Hello(ctx, from, grpc.Peer(&reached))
 		return err
 	})
+	proven, claimed := tlsconn.NodeAt(reached.Addr), shard.NodeID(answer.GetSelf().GetNodeId())
+	if err == nil && proven != "" && proven != claimed {
+		return nil, fmt.Errorf("%w: %s answers as node %.64q with the certificate of node %s", transport.ErrWrongNode,
+			address, claimed, proven)
+	}
 	return answer, err
 }
 
-// withConn runs use with a temporary connection to an address.
-func (n *Node) withConn(address string, use func(*grpc.ClientConn) error) error {
-	conn, err := ostrakapb.Dial(address, n.cfg.Dial)
+// withConn runs use with a temporary connection to a node at an address. id is empty if any node will do.
+func (n *Node) withConn(id shard.NodeID, address string, use func(*grpc.ClientConn) error) error {
+	dial := n.cfg.Dial
+	if n.cfg.DialNode != nil {
+		dial = func(ctx context.Context, _ string) (net.Conn, error) { return n.cfg.DialNode(ctx, id, address) }
+	}
+	conn, err := ostrakapb.Dial(address, dial)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func (n *Node) askToJoin(address string) error {
 	ctx, cancel := context.WithTimeout(n.ctx, helloTimeout)
 	defer cancel()
 	add := &ostrakapb.AddNode{Id: string(n.cfg.ID), Address: n.advertisedAddress()}
-	return n.withConn(address, func(conn *grpc.ClientConn) error {
+	return n.withConn("", address, func(conn *grpc.ClientConn) error {
 		_, err := ostrakapb.NewClusterClient(conn).Change(ctx,
 			&ostrakapb.ChangeRequest{Change: &ostrakapb.ChangeRequest_AddNode{AddNode: add}})
 		return err

@@ -53,7 +53,10 @@ type Config struct {
 	Storage storage.Config
 	Host    raftfsm.Config
 
-	Dial   func(ctx context.Context, address string) (net.Conn, error)
+	// Dial and DialNode are as in transport.Config. DialNode is given no node where any will do.
+	Dial     func(ctx context.Context, address string) (net.Conn, error)
+	DialNode func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
+
 	Logger *slog.Logger
 	Fatal  func(error)
 
@@ -187,6 +190,7 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 			return make([]bool, len(items))
 		},
 		Dial:          n.cfg.Dial,
+		DialNode:      n.cfg.DialNode,
 		AppendTimeout: appendTimeout,
 		Promise:       n.cfg.Promise,
 		Withhold:      time.Duration(n.identity.Load().PromisedMillis) * time.Millisecond,

@@ -220,7 +220,7 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 		"generation", shard.Life(readmitted.Incarnation))
 	req := &ostrakapb.RejoinRequest{From: n.handshake(id), Plan: identity.PlanOf(state, n.identity.Load().Plan()),
 		Incarnation: readmitted.Incarnation}
-	err = n.withConn(address, func(conn *grpc.ClientConn) error {
+	err = n.withConn(id, address, func(conn *grpc.ClientConn) error {
 		_, err := ostrakapb.NewMembersClient(conn).Rejoin(ctx, req)
 		return err
 	})
@@ -233,7 +233,7 @@ func (n *Node) readmit(ctx context.Context, part *membership, meta *raftfsm.Meta
 // checkBuild returns nil if a blank node's build supports the cluster's format level.
 func (n *Node) checkBuild(ctx context.Context, needed uint32, id shard.NodeID, address string) error {
 	var level uint32
-	err := n.withConn(address, func(conn *grpc.ClientConn) (err error) {
+	err := n.withConn(id, address, func(conn *grpc.ClientConn) (err error) {
 		level, err = n.supportedLevel(ctx, conn, id)
 		return err
 	})

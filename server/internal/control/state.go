@@ -81,8 +81,9 @@ func (n *Node) askState(part *membership) {
 		}
 	}
 	if other := n.stranger.Swap(nil); other != nil {
-		_ = n.withConn(other.GetAddress(), func(conn *grpc.ClientConn) error { // it will greet again
-			n.learnFrom(part, conn, shard.NodeID(other.GetNodeId()))
+		id := shard.NodeID(other.GetNodeId())
+		_ = n.withConn(id, other.GetAddress(), func(conn *grpc.ClientConn) error { // it will greet again
+			n.learnFrom(part, conn, id)
 			return nil
 		})
 	}

@@ -48,7 +48,7 @@ type Config struct {
 	// Leader returns the node that this node's replica of a shard believes to lead, and whether there is a replica.
 	Leader func(shard.ID) (leader shard.NodeID, replica bool)
 	// Dial connects to another node, and DialSelf to this one.
-	Dial     func(ctx context.Context, address string) (net.Conn, error)
+	Dial     func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
 	DialSelf func(context.Context) (net.Conn, error)
 	// Explain gives the Router's own errors the form that those of other nodes have.
 	Explain func(error) (codes.Code, *pb.ErrorDetail)

@@ -71,7 +71,7 @@ func (p *peers) get(key peerKey) (*grpc.ClientConn, error) {
 }
 
 func (p *peers) dial(key peerKey, address string) (*grpc.ClientConn, error) {
-	dial := p.cfg.Dial
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return p.cfg.Dial(ctx, key.node, address) }
 	if key.node == p.cfg.Node.NodeID() {
 		dial = func(ctx context.Context, _ string) (net.Conn, error) { return p.cfg.DialSelf(ctx) }
 	}
