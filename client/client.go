@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -47,8 +48,8 @@ type Client struct {
 // An endpoint is "host:port" or "http://host:port". An item may also be a list, separated by commas or spaces.
 // Connections honor HTTPS_PROXY and NO_PROXY unless [WithDialer] is given.
 //
-// New tries each endpoint once, unless [WithWaitForReady] is given. Errors: [ErrNoEndpoint], [ErrNotBootstrapped], and
-// [ErrInvalid] for a bad endpoint or option.
+// New tries each endpoint once, unless [WithWaitForReady] is given. Errors: [ErrNoEndpoint], [ErrNotBootstrapped],
+// [ErrUnauthenticated], and [ErrInvalid] for a bad endpoint or option.
 func New(ctx context.Context, endpoints []string, opts ...Option) (*Client, error) {
 	cfg, err := newConfig(opts)
 	if err != nil {
@@ -94,6 +95,9 @@ func (c *Client) start(ctx context.Context) error {
 		switch {
 		case c.routes.Load() != nil:
 			return nil
+		case errors.Is(err, ErrUnauthenticated): // the other nodes say the same, or are down
+			all := err.(interface{ Unwrap() []error }).Unwrap()
+			return all[slices.IndexFunc(all, isAccessError)]
 		case errors.Is(err, ErrNotBootstrapped):
 			return fmt.Errorf("%w; create a cluster with `ostraka cluster bootstrap --nodes ID=ADDRESS,…`", err)
 		case errors.Is(err, ErrUnavailable):

@@ -73,6 +73,10 @@ var (
 	ErrClosed = errors.New("closed")
 )
 
+func isAccessError(err error) bool {
+	return errors.Is(err, ErrUnauthenticated) || errors.Is(err, ErrPermissionDenied)
+}
+
 // unavailableError is a kind of ErrUnavailable with a name of its own.
 type unavailableError struct{ text string }
 

@@ -136,7 +136,7 @@ func (l *Lease) keep(renewed time.Time) {
 			l.deadline.Store(new(l.sureUntil(renewed)))
 			l.ask()
 		case l.ctx.Err() != nil: // it was revoked meanwhile
-		case ctx.Err() != nil || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrWrongCluster):
+		case ctx.Err() != nil || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrWrongCluster) || isAccessError(err):
 			l.lose(err)
 		default: // refused for another reason than the time: perhaps not the next time
 			sleep(ctx, l.ttl/20)

@@ -29,7 +29,8 @@ const nearRest = 10 * time.Second
 //   - It satisfies [AtLeast], and includes this client's acknowledged writes to the key. A miss goes to a replica,
 //     which may be behind unless the read uses AtLeast.
 //
-// The cache starts empty again whenever slots move between the shards that it watches.
+// The cache starts empty again whenever slots move between the shards that it watches. It holds nothing unless the
+// user may read the whole range.
 //
 // Missing keys are not cached. A key with a TTL or lease is served only as long after it was fetched as the read's
 // staleness bound allows. Returned values are copies.
@@ -165,6 +166,10 @@ func (n *nearCache) run() {
 		n.c.cfg.logger.Debug("near cache reset", "error", err)
 		pause := backOff(attempts)
 		if errors.Is(err, ErrUnsupported) || errors.Is(err, ErrLimit) {
+			pause = nearRest
+		}
+		if isAccessError(err) {
+			n.c.cfg.logger.Warn("the near cache is off, because its range cannot be watched", "error", err)
 			pause = nearRest
 		}
 		if !sleep(n.c.ctx, pause) {

@@ -197,7 +197,8 @@ func (s *pipe) end(err error) {
 		err = errPipelineDraining
 	}
 	s.mu.Lock()
-	absent := status.Code(err) == codes.Unimplemented && !s.heard
+	// A node that refuses the caller has read no call either. Unary calls then report the refusal.
+	absent := (status.Code(err) == codes.Unimplemented || status.Code(err) == codes.Unauthenticated) && !s.heard
 	if absent {
 		s.owner.absentUntil.Store(monotonic(time.Now().Add(pipelineAbsent)))
 		err = errPipelineAbsent

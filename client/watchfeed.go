@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -307,6 +308,10 @@ func (f *watchFeed) run() {
 		way.turn = slices.Index(sr.replicas, n) + 1
 		if failed.silent() {
 			doubt(n, sr)
+		}
+		// A stream ends if one of its ranges is revoked. On the next, only the watches of that range are refused.
+		if errors.Is(failed.err, ErrPermissionDenied) {
+			failed.remedy = goElsewhere
 		}
 		if failed.remedy == giveUp {
 			f.giveUp(failed.err)
