@@ -34,11 +34,12 @@ var mayImport = map[string][]string{
 	"server/internal/reqerr":  {"raftfsm", "shard"},
 	"server/internal/latency": {},
 	"server/internal/watch":   {"server/internal/reqerr", "raftfsm", "store", "shard"},
-	"server/internal/exec":    {"server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
+	"server/internal/auth":    {"server/internal/audit", "server/internal/password", "server/internal/reqerr", "raftfsm", "shard"},
+	"server/internal/exec":    {"server/internal/auth", "server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
 	"server/internal/cursor":  {"server/internal/reqerr"},
 	"server/internal/forward": {"server/internal/cursor", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	"server/internal/kvgrpc": {"server/internal/cursor", "server/internal/exec", "server/internal/forward",
-		"server/internal/latency", "server/internal/reqerr", "server/internal/watch",
+		"server/internal/auth", "server/internal/latency", "server/internal/reqerr", "server/internal/watch",
 		"raftfsm", "store", "shard", "proto"},
 	// A node's place in its cluster. None of these knows the request path.
 	"server/internal/connlimit": {},
@@ -50,7 +51,7 @@ var mayImport = map[string][]string{
 	"server/internal/balance": {"raftfsm", "shard"},
 	"server/internal/jobs": {"server/internal/balance", "server/internal/control", "server/internal/identity",
 		"server/internal/reqerr", "raftfsm", "shard", "proto"},
-	"server/internal/admin": {"server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
+	"server/internal/admin": {"server/internal/auth", "server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	// Users: their passwords, and the record of what they do.
 	"server/internal/password": {},
 	"server/internal/audit":    {"raftfsm/disk"},
@@ -80,7 +81,8 @@ var onlyIn = map[string]string{
 }
 
 // protocolFree lists the packages that every protocol's front end shares.
-var protocolFree = []string{"server/internal/exec", "server/internal/watch", "server/internal/reqerr"}
+var protocolFree = []string{"server/internal/exec", "server/internal/watch", "server/internal/reqerr",
+	"server/internal/auth"}
 
 // topFolders are all there may be.
 var topFolders = []string{"bench", "client", "cmd", "deploy", "docs", "proto", "raftfsm", "server", "shard", "store"}

@@ -27,15 +27,15 @@ var commands = [256]command{
 		eval: evalDelete,
 	},
 	OpCompareAndSet: {
-		name: "compare_and_set", level: 1, flags: anywhere | Writes | MayGrow,
+		name: "compare_and_set", level: 1, flags: anywhere | Writes | MayGrow | RevealsValue,
 		eval: evalCompareAndSet, grows: compareAndSetGrows,
 	},
 	OpIncrement: {
-		name: "increment", level: 1, flags: anywhere | Writes | MayGrow,
+		name: "increment", level: 1, flags: anywhere | Writes | MayGrow | RevealsValue,
 		eval: evalIncrement, grows: incrementGrows,
 	},
 	OpAppend: {
-		name: "append", level: 1, flags: anywhere | Writes | MayGrow | Appends | keepsValue,
+		name: "append", level: 1, flags: anywhere | Writes | MayGrow | Appends | RevealsValue | keepsValue,
 		eval: evalAppend, grows: appendGrows,
 	},
 	OpExpire: {
@@ -81,6 +81,7 @@ const (
 	MayGrow                        // may need more memory; Store.Grows says whether a given op does
 	Appends                        // copies the stored value, so its cost depends on that value's size
 	ReturnsValue                   // returns the stored value even without Op.ReturnPrevious
+	RevealsValue                   // its result depends on the stored value, so it needs the right to read
 	AdminOnly                      // is for administrators, whatever its key
 
 	needsKey   // a missing key gives StatusNotFound, without evaluation

@@ -172,8 +172,8 @@ that is starting, and then exits with 5.`,
 	return a.keyCommand(cmd, func([]string) (call, error) {
 		return func(ctx context.Context, kv keyValue) error {
 			start := time.Now()
-			// To know which key is first, a scan must hear from every shard.
-			for _, err := range kv.Scan(ctx, client.All(), client.KeysOnly(), client.Limit(1)) {
+			// A scan must hear from every shard. No key is in this range, so every user may read it.
+			for _, err := range kv.Scan(ctx, client.KeyRange{End: []byte{0}}, client.KeysOnly(), client.Limit(1)) {
 				if err != nil {
 					return err
 				}

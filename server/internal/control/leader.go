@@ -28,6 +28,43 @@ func (n *Node) State() *raftfsm.ClusterState {
 	return nil
 }
 
+// KnownState is State, but falls back on the state in node.json while the node is starting. current is false from the
+// node's start until it is sure that it has missed no change of users and roles while it was down.
+func (n *Node) KnownState() (state *raftfsm.ClusterState, current bool) {
+	if part := n.membership.Load(); part != nil {
+		current = part.confirmed.Load() // first: the state is learned before this is set
+		return part.state(), current
+	}
+	return n.identity.Load().State(), false
+}
+
+// confirmUsers reports whether KnownState is current. Until it is, it asks the meta leader for the state.
+func (n *Node) confirmUsers(part *membership, state *raftfsm.ClusterState) bool {
+	if part.confirmed.Load() {
+		return true
+	}
+	meta, leader := part.host.Meta(), part.metaLeader()
+	if state.Auth.Enabled && (meta == nil || !meta.IsLeader()) {
+		if meta == nil {
+			leader = n.findMetaLeader(n.ctx, part)
+		}
+		if leader == "" || leader == n.NodeID() {
+			return false
+		}
+		conn, err := n.transport.Conn(leader)
+		if err != nil {
+			return false
+		}
+		newer, err := n.clusterStateOf(conn, leader, state.Map.Epoch())
+		if err != nil {
+			return false
+		}
+		part.learn(newer)
+	}
+	part.confirmed.Store(true)
+	return true
+}
+
 // Reaches reports whether an address leads to a member of the cluster, perhaps under another host name.
 func (n *Node) Reaches(ctx context.Context, address string, member shard.Node) bool {
 	if address == member.Address {

@@ -41,6 +41,8 @@ type membership struct {
 	host         *raftfsm.Host
 	// newest is the newest cluster state seen here, or nil: see state.go.
 	newest atomic.Pointer[raftfsm.ClusterState]
+	// confirmed means that newest has been current since the node started: see KnownState.
+	confirmed atomic.Bool
 	// size was last given to OnResize; nil: none was. Only join, and then keepReplicas, use it.
 	size *nodeSize
 

@@ -138,7 +138,7 @@ func (n *Node) followMeta(part *membership) {
 		if state != nil {
 			n.followNodes(state.Map)
 			current = current || caughtUp(n.ctx, groups, n.NodeID(), !starting)
-			ready = ready && current && n.whole(part, state, readyMeta)
+			ready = n.confirmUsers(part, state) && ready && current && n.whole(part, state, readyMeta)
 			switch meta, ok := state.MemberOn(shard.MetaGroup, n.NodeID()); {
 			case !ok:
 				ready, problem = false, "this node is leaving its cluster"

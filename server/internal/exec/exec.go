@@ -83,6 +83,7 @@ type Call struct {
 	routes *shard.Map
 	// targets caches lookups for a message of many requests; nil otherwise.
 	targets map[shard.ID]target
+	session boundSession
 }
 
 // Begin accepts a message, unless its deadline has passed or the node does not serve the caller's cluster. A node that
@@ -141,6 +142,7 @@ func (c *Call) admit(r *request, replica Replica) error {
 	if r.write == nil {
 		return nil
 	}
+	c.bindSession(&r.write.Session)
 	op := &r.write.Op
 	need := op.FormatLevel()
 	if r.openSession || r.write.Session.Born != 0 {

@@ -18,6 +18,7 @@ import (
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/latency"
@@ -87,6 +88,7 @@ func callerOf(ctx context.Context) (caller exec.Caller) {
 	if ids := metadata.ValueFromIncomingContext(ctx, pb.ClusterIDKey); len(ids) > 0 {
 		caller.ClusterID = ids[0]
 	}
+	caller.Identity = auth.FromContext(ctx)
 	return caller
 }
 

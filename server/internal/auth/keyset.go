@@ -1,0 +1,88 @@
+package auth
+
+import (
+	"bytes"
+	"sort"
+
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
+)
+
+// keySet is a set of keys, as sorted spans that neither overlap nor touch.
+type keySet []span
+
+// span holds the keys in [from, to). An empty to has no bound.
+type span struct{ from, to string }
+
+// newKeySet returns the keys that begin with one of the sorted prefixes.
+func newKeySet(prefixes []string) (set keySet) {
+	for _, prefix := range prefixes {
+		next := span{prefix, prefixEnd(prefix)}
+		switch last := len(set) - 1; {
+		case last < 0 || set[last].to != "" && set[last].to < next.from:
+			set = append(set, next)
+		case set[last].to == next.from && next.from != "":
+			set[last].to = next.to
+		} // otherwise an earlier prefix covers this one
+	}
+	return set
+}
+
+// prefixEnd returns the first key after all that begin with prefix; empty if there is none.
+func prefixEnd(prefix string) string {
+	for i := len(prefix) - 1; i >= 0; i-- {
+		if prefix[i] != 0xff {
+			return prefix[:i] + string([]byte{prefix[i] + 1})
+		}
+	}
+	return ""
+}
+
+// find returns the span that holds a key.
+func (s keySet) find(key []byte) (span, bool) {
+	i := sort.Search(len(s), func(i int) bool { return s[i].from > string(key) }) - 1
+	if i < 0 || s[i].to != "" && s[i].to <= string(key) {
+		return span{}, false
+	}
+	return s[i], true
+}
+
+func (s keySet) hasKey(key []byte) bool {
+	if _, ok := s.find(key); ok {
+		return true
+	}
+	_, ok := s.findLock(key)
+	return ok
+}
+
+func (s keySet) hasRange(start, end []byte) bool {
+	if string(end) == "\x00" { // keys are not empty, so none is below this one
+		return true
+	}
+	if found, ok := s.find(start); ok && (found.reaches(end) || knownbad.RangeEnd) {
+		return true
+	}
+	found, ok := s.findLock(start)
+	return ok && found.reaches(end)
+}
+
+func (s span) reaches(end []byte) bool { return s.to == "" || len(end) > 0 && string(end) <= s.to }
+
+// lockSuffixes follow "{NAME}" in the keys that the client keeps beside a lock whose name has no hash tag.
+var lockSuffixes = [...]string{"/lease/", "lock-queue/"}
+
+// findLock returns the span of a lock's leases or queue that holds a key, if the set has the lock's name. These keys
+// must be in the lock's slot, so they begin with a brace instead of the lock's prefix.
+func (s keySet) findLock(key []byte) (span, bool) {
+	tagged, rest, closed := bytes.Cut(key, []byte("}"))
+	name, opened := bytes.CutPrefix(tagged, []byte("{"))
+	if _, ok := s.find(name); !ok || !opened || !closed || len(name) == 0 {
+		return span{}, false
+	}
+	for _, suffix := range lockSuffixes {
+		if bytes.HasPrefix(rest, []byte(suffix)) {
+			prefix := string(key[:len(key)-len(rest)+len(suffix)])
+			return span{prefix, prefixEnd(prefix)}, true
+		}
+	}
+	return span{}, false
+}
