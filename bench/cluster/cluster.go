@@ -71,6 +71,9 @@ func FreeAddress() (string, error) { return local.FreeAddress() }
 // Led reports whether every shard has a leader.
 func Led(s *client.Status) bool { return local.Led(s) }
 
+// Balanced reports whether every shard is led by its preferred node.
+func Balanced(s *client.Status) bool { return local.Balanced(s) }
+
 // Converged reports whether every shard's replicas were reached and have the same index and contents.
 func Converged(s *client.Status) bool { return local.Converged(s) }
 

@@ -2,6 +2,7 @@
 // their own, one client process, one harness (package bench), the same keys, values and callers for all.
 //
 //	make bench-compare
+//	make bench-compare COMPARE='-shards 12'
 //	go run . -systems etcd,ostraka -workloads writes -callers 256 -rounds 3 -duration 3s
 //
 // # What is compared
@@ -18,9 +19,9 @@
 // # The clients
 //
 // etcd's and Ostraka's clients carry all callers over few connections; Ostraka's also joins calls that wait at the same time
-// into one message. Redis is driven by go-redis, with a pooled connection for each caller. With -redis-client joined its
-// calls are joined too: then it does two to three times the writes and many times the reads, and a claim about the servers
-// alone must be made against that.
+// into one message. Redis is driven by go-redis, with a pooled connection for each caller.
+// "Redis joined" is a second set of Redis servers whose calls are joined too, into pipelines on a few connections. It
+// is much faster, and a claim about the servers alone must be made against it.
 //
 // # How
 //

@@ -23,6 +23,7 @@ type options struct {
 	// duration of a measurement, and of the same load before it that does not count.
 	duration, warmUp time.Duration
 	keys, valueSize  int
+	batch            int // keys per call
 	seed             uint64
 	// noiseMax is how much others on the machine may use during a measurement, in cores.
 	noiseMax float64
@@ -85,6 +86,7 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	set.DurationVar(&opts.duration, "duration", 5*time.Second, "length of one measurement")
 	set.DurationVar(&opts.warmUp, "warm-up", time.Second, "length of the warm-up before each measurement")
 	set.IntVar(&opts.keys, "keys", 100_000, "number of different keys")
+	set.IntVar(&opts.batch, "batch", 1, "keys per call, which Redis gets as a pipeline (etcd reads them one by one)")
 	set.IntVar(&opts.valueSize, "value-size", 128, "`bytes` of a value; a key has 16")
 	set.Uint64Var(&opts.seed, "seed", 1, "seed for keys and values")
 	set.Float64Var(&opts.noiseMax, "noise-max", 0.2, "repeat a measurement, at most twice, if other processes used more than this many `cores`")
@@ -103,7 +105,8 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	set.IntVar(&opts.etcdConnections, "etcd-connections", 1, "etcd clients, each with a connection")
 	set.StringVar(&opts.etcdEndpoints, "etcd-endpoints", etcdLeader, "what they connect to: the leader, or all members in turn")
 	set.StringVar(&opts.redisServer, "redis-server", "redis-server", "the Redis `executable`")
-	set.StringVar(&opts.redisClient, "redis-client", redisPerCaller, "per-caller: a connection for each; joined: callers share round trips on a few")
+	set.StringVar(&opts.redisClient, "redis-client", redisPerCaller,
+		"client of the system redis: per-caller, a connection for each; or joined, as redis-joined always has")
 	set.IntVar(&opts.failovers, "failovers", 0, "instead of throughput, measure how long writes stall after this many kills of etcd's and Ostraka's leaders")
 	quick := set.Bool("quick", false, "a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
 
@@ -205,7 +208,7 @@ func (o *options) validate() error {
 // load is what the harness is told for a cell in a round, from 0. All systems get the same.
 func (o *options) load(at cell, round int) bench.Config {
 	cfg := bench.DefaultConfig()
-	cfg.Clients = at.Callers
+	cfg.Clients, cfg.Batch = at.Callers, o.batch
 	cfg.Duration, cfg.WarmUp = o.duration, o.warmUp
 	cfg.Keys, cfg.KeySize, cfg.ValueSize = o.keys, keySize, o.valueSize
 	cfg.Writes = 0

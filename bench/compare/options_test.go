@@ -19,7 +19,7 @@ func TestWrongCommandLines(t *testing.T) {
 		"-callers 64,0":              "-callers",
 		"-callers 64,64":             "twice",
 		"-callers 100000":            "9000",
-		"-systems etcd,mysql":        "etcd, redis, ostraka",
+		"-systems etcd,mysql":        "etcd, redis, redis-joined, ostraka",
 		"-systems etcd,etcd":         "twice",
 		"-workloads scans":           "writes, reads",
 		"-workloads=":                "writes, reads",

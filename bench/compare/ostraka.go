@@ -51,7 +51,10 @@ func (o *ostraka) start(ctx context.Context, dir string) (err error) {
 	if err != nil {
 		return err
 	}
-	status, err := o.cluster.AwaitStatus(ctx, cluster.Led)
+	// The first leaders are a matter of chance, and shards whose leaders share a node are faster.
+	status, err := o.cluster.AwaitStatus(ctx, func(s *client.Status) bool {
+		return len(s.Shards) == 1 && cluster.Led(s) || cluster.Balanced(s)
+	})
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/ostraka-db/ostraka/bench/internal/stats"
 )
 
-var plotColors = map[string]plot.Color{nameEtcd: plot.LightBlue, nameRedis: plot.DarkBlue, nameOstraka: plot.Orange}
+var plotColors = map[string]plot.Color{nameEtcd: plot.LightBlue, nameRedis: plot.DarkBlue,
+	nameJoined: plot.Grey, nameOstraka: plot.Orange}
 
 // drawPlot returns the report as SVG: for each workload a panel of throughput, and one of p99.
 func drawPlot(r *report) []byte {
@@ -31,6 +32,9 @@ func drawPlot(r *report) []byte {
 	}
 	f.Title = fmt.Sprintf("%s: %d nodes each, writes replicated and synced before the response, linearizable reads",
 		strings.Join(names, ", "), s.Nodes)
+	if s.Batch > 1 {
+		f.Notes = append(f.Notes, fmt.Sprintf("%d keys a call; an operation is one key", s.Batch))
+	}
 	for _, w := range s.Workloads {
 		f.Panels = append(f.Panels,
 			panelOf(r, w, "operations per second", func(s summary) stats.Spread { return s.OpsPerSecond }),

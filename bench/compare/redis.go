@@ -202,7 +202,7 @@ func (r *redis) chooseWait(ctx context.Context) error {
 }
 
 func (r *redis) facts() facts {
-	how := "a connection per caller, no pipelining across callers (Redis is faster with -redis-client joined)"
+	how := "a connection per caller, no pipelining across callers (Redis joined is faster)"
 	if r.client == redisJoined {
 		how = fmt.Sprintf("%d connections; concurrent calls share a round trip and one %s", joinedConnections, r.wait.name)
 	}

@@ -39,6 +39,7 @@ type settings struct {
 	Keys            int      `json:"keys"`
 	KeySize         int      `json:"key_size"`
 	ValueSize       int      `json:"value_size"`
+	Batch           int      `json:"batch,omitempty"` // keys per call
 	Nodes           int      `json:"nodes"`
 	Seed            uint64   `json:"seed"`
 	NoiseMaxCores   float64  `json:"noise_max_cores"`
@@ -64,7 +65,7 @@ func newReport(opts *options, m machine) *report {
 		Format: reportFormat, Began: time.Now().UTC(), Machine: m,
 		Settings: settings{
 			Rounds: opts.rounds, DurationSeconds: opts.duration.Seconds(), WarmUpSeconds: opts.warmUp.Seconds(),
-			Workloads: opts.workloads, Callers: opts.callers,
+			Workloads: opts.workloads, Callers: opts.callers, Batch: opts.batch,
 			Keys: opts.keys, KeySize: keySize, ValueSize: opts.valueSize, Nodes: nodesPerSystem, Seed: opts.seed, NoiseMaxCores: opts.noiseMax,
 		},
 	}

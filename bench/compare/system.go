@@ -58,17 +58,20 @@ type facts struct {
 const (
 	nameEtcd    = "etcd"
 	nameRedis   = "redis"
+	nameJoined  = "redis-joined" // Redis with a client that pipelines
 	nameOstraka = "ostraka"
 )
 
 // systemNames in the order in which they are shown.
-var systemNames = []string{nameEtcd, nameRedis, nameOstraka}
+var systemNames = []string{nameEtcd, nameRedis, nameJoined, nameOstraka}
 
 // title is a system's name in print.
 func title(name string) string {
 	switch name {
 	case nameRedis:
 		return "Redis"
+	case nameJoined:
+		return "Redis joined"
 	case nameOstraka:
 		return "Ostraka"
 	}
@@ -81,6 +84,8 @@ func newSystem(name string, opts *options) system {
 		return &etcd{connections: opts.etcdConnections, endpointsOf: opts.etcdEndpoints, procs: opts.etcdProcs}
 	case nameRedis:
 		return &redis{server: opts.redisServer, client: opts.redisClient, connectionsMax: slices.Max(opts.callers)}
+	case nameJoined:
+		return &redis{server: opts.redisServer, client: redisJoined}
 	case nameOstraka:
 		return &ostraka{binary: opts.binary, shards: opts.shards, args: opts.ostrakaArgs, procs: opts.ostrakaProcs}
 	}

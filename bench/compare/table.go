@@ -37,6 +37,9 @@ func writeConditions(b *strings.Builder, r *report) {
 	fmt.Fprintf(b, "\n%d nodes of each and one client process share the machine; keys of %d bytes out of %d, values of %d bytes, seed %d; closed loop\n"+
 		"%d rounds of %gs after a warm-up of %gs, alternating, one system under load at a time, the others idle\n",
 		s.Nodes, s.KeySize, s.Keys, s.ValueSize, s.Seed, s.Rounds, s.DurationSeconds, s.WarmUpSeconds)
+	if s.Batch > 1 {
+		fmt.Fprintf(b, "%d keys a call; an operation is one key\n", s.Batch)
+	}
 	for _, sys := range r.Systems {
 		fmt.Fprintf(b, "\n%s %s\n", title(sys.Name), sys.Version)
 		for _, line := range [][2]string{{"writes", sys.Writes}, {"reads", sys.Reads}, {"client", sys.Client}, {"settings", sys.Settings}} {

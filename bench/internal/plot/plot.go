@@ -25,6 +25,7 @@ const (
 	Orange    Color = "#d2601a"
 	LightBlue Color = "#7d9cc0"
 	DarkBlue  Color = "#44546a"
+	Grey      Color = "#c8c8c8"
 )
 
 // Figure is one picture.
