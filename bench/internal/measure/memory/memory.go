@@ -8,6 +8,7 @@
 //
 //	make bench-memory                      4 million keys of 16 bytes, values of 128; about ten minutes, 3 GB of memory and 4 of disk
 //	make bench-memory MEMORY='-keys 100000 -only store -json'
+//	make bench-memory MEMORY='-keys 20000000 -only loaded'    only the node's disk use and restart right after loading
 //
 // Redis is started on a loopback port, with persistence off but for one SAVE, and ended again.
 package memory
@@ -48,7 +49,7 @@ func Run(ctx context.Context, args []string) error {
 	flag.IntVar(&o.writeRate, "write-rate", 100_000,
 		"overwrites per `second` during a snapshot of the store; 0: unlimited")
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of restarts and of snapshots, of which the median is shown")
-	flag.StringVar(&o.only, "only", "", "one `part`: store or servers")
+	flag.StringVar(&o.only, "only", "", "one `part`: store, servers, or loaded (the first step of servers)")
 	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka `executable`")
 	flag.StringVar(&o.redis, "redis-server", redis, "Redis's `executable`; empty: skip Redis")
 	flag.BoolVar(&o.json, "json", false, "print JSON")
@@ -60,8 +61,8 @@ func Run(ctx context.Context, args []string) error {
 	switch {
 	case o.keys < 1 || o.rounds < 1 || o.valueBytes < 1:
 		return errors.New("-keys, -rounds and -value-size must be at least 1")
-	case o.only != "" && o.only != "store" && o.only != "servers":
-		return fmt.Errorf("-only %s: want store or servers", o.only)
+	case o.only != "" && o.only != "store" && o.only != "servers" && o.only != "loaded":
+		return fmt.Errorf("-only %s: want store, servers or loaded", o.only)
 	}
 	switch o.child {
 	case "":
@@ -89,7 +90,7 @@ func compare(ctx context.Context, o options) (err error) {
 	}
 	defer os.RemoveAll(o.dir)
 	r := report{Keys: o.keys, KeyBytes: keyBytes, ValueBytes: o.valueBytes}
-	if o.only != "servers" {
+	if o.only == "" || o.only == "store" {
 		if err := r.measureStore(ctx, o); err != nil {
 			return err
 		}

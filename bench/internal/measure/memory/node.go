@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log"
 	"math/rand/v2"
 	"path/filepath"
@@ -55,6 +56,35 @@ func (n *node) fill(ctx context.Context) error {
 		})
 	}
 	return writers.Wait()
+}
+
+// diskBytes is the size of the node's files.
+func (n *node) diskBytes() (sum int64) {
+	_ = filepath.WalkDir(n.DataDir, func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			if info, err := entry.Info(); err == nil {
+				sum += info.Size()
+			}
+		}
+		return nil // files come and go meanwhile
+	})
+	return sum
+}
+
+// watchDisk samples diskBytes until the function that it returns is called, which gives the largest sample.
+func (n *node) watchDisk() (peak func() int64) {
+	result := make(chan int64)
+	go func() {
+		for most := int64(0); ; {
+			select {
+			case result <- most:
+				return
+			case <-time.After(5 * glance):
+				most = max(most, n.diskBytes())
+			}
+		}
+	}()
+	return func() int64 { return <-result }
 }
 
 // retry repeats a call while the node is unavailable or overloaded.

@@ -57,8 +57,15 @@ func (r *report) printStore() {
 func (r *report) printNode() {
 	n := r.Node
 	table("a node")
-	n.print()
+	data := float64(r.Keys) * float64(r.KeyBytes+r.ValueBytes)
+	row("time to fill it, s", "%.1f", n.FillSeconds)
+	row("disk then, GB; / data; the same at its peak", "%.2f; %.2f; %.2f", float64(n.DiskBytes)/1e9,
+		float64(n.DiskBytes)/data, float64(n.DiskBytesPeak)/data)
 	row("restart right after it was filled, s", "%.2f", n.BusyRestartSeconds)
+	if len(n.Snapshots) == 0 {
+		return
+	}
+	n.print()
 	of := medians(n.Snapshots)
 	row("snapshot under load: s, extra memory", "%.1f, %.1f %%", of(func(f busyFigure) float64 { return f.Seconds }),
 		of(func(f busyFigure) float64 { return 100 * f.Extra }))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/ostraka-db/ostraka/bench/internal/proc"
 )
@@ -19,8 +20,12 @@ type serverFigure struct {
 type nodeFigure struct {
 	serverFigure
 	// BusyRestartSeconds is of a node that is killed as the last key is in: it has a long log to apply, of new keys only.
-	BusyRestartSeconds float64      `json:"busy_restart_seconds"`
-	Snapshots          []busyFigure `json:"snapshots"` // by round
+	BusyRestartSeconds float64 `json:"busy_restart_seconds"`
+	FillSeconds        float64 `json:"fill_seconds"`
+	// DiskBytes is what the data directory takes at that moment, and DiskBytesPeak the most it took while being filled.
+	DiskBytes     int64        `json:"disk_bytes"`
+	DiskBytesPeak int64        `json:"disk_bytes_peak"`
+	Snapshots     []busyFigure `json:"snapshots"` // by round
 }
 
 // measureServers fills a node, and Redis where there is one, restarts them in turns, and has the node write snapshots
@@ -32,14 +37,16 @@ func (r *report) measureServers(ctx context.Context, o options) (failed error) {
 	}
 	defer func() { failed = errors.Join(failed, n.cluster.Close()) }()
 	log.Print("a node: fill")
-	if err := n.fill(ctx); err != nil {
+	began, peak := time.Now(), n.watchDisk()
+	err = n.fill(ctx)
+	r.Node = &nodeFigure{FillSeconds: time.Since(began).Seconds(), DiskBytes: n.diskBytes()}
+	if r.Node.DiskBytesPeak = max(peak(), r.Node.DiskBytes); err != nil {
 		return err
 	}
-	r.Node = new(nodeFigure)
 	if r.Node.RSSBytesPerKey, err = o.residentPerKey(n.Pid()); err != nil {
 		return err
 	}
-	if r.Node.BusyRestartSeconds, err = n.restart(ctx); err != nil {
+	if r.Node.BusyRestartSeconds, err = n.restart(ctx); err != nil || o.only == "loaded" {
 		return err
 	}
 	if err := r.measureRestarts(ctx, n); err != nil {
