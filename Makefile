@@ -134,6 +134,11 @@ check-compare: $(BIN)/staticcheck ## lint and test the bench/compare module
 	cd bench/compare && go vet ./... && $(BIN)/staticcheck ./... && go mod tidy -diff && go mod verify && \
 		env -u TMPDIR -u GOTMPDIR go test -timeout 10m ./... # it refuses to measure in memory, where .ci/run keeps the data of other tests
 
+SCALE ?=
+bench-scale: build ## measure 3, 6 and 9 nodes with equal CPU quotas (2 min, needs root): SCALE='-cores 0.2'
+	mkdir -p data
+	go run ./bench/measure scale -binary $(CURDIR)/ostraka -plot data/scale.svg $(SCALE)
+
 MEMORY ?=
 bench-memory: build ## measure memory, restarts and snapshots (10 min): MEMORY='-only store'
 	go run ./bench/measure memory -binary $(CURDIR)/ostraka $(MEMORY)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -51,6 +52,22 @@ func BoundMemory(bytes int64, nodes ...string) (Groups, error) {
 	most := fmt.Sprint(bytes)
 	return NewGroups("memory", Settings{"memory.max": most, "memory.swap.max": "0"},
 		Settings{"memory.limit_in_bytes": most, "memory.swappiness": "0"}, nodes...)
+}
+
+const (
+	// quotaPeriod is how often a process gets its CPU time. Once it has used that, it stands still until the next
+	// period, so this must be short beside the latencies that are measured.
+	quotaPeriod = 10 * time.Millisecond
+	// CoresMin is the smallest quota: the kernel gives no less than 1 ms in a period.
+	CoresMin = 0.1
+)
+
+// BoundCPU makes groups that bound the CPU time of each node. cores may be a fraction, down to CoresMin.
+func BoundCPU(cores float64, nodes ...string) (Groups, error) {
+	period := quotaPeriod.Microseconds()
+	most := int64(cores * float64(period))
+	return NewGroups("cpu", Settings{"cpu.max": fmt.Sprintf("%d %d", most, period)},
+		Settings{"cpu.cfs_period_us": fmt.Sprint(period), "cpu.cfs_quota_us": fmt.Sprint(most)}, nodes...)
 }
 
 // set writes a file that the kernel has made. Where there is no such resource it has not.

@@ -16,6 +16,7 @@ import (
 	"github.com/ostraka-db/ostraka/bench/internal/measure/memory"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/overload"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/reshard"
+	"github.com/ostraka-db/ostraka/bench/internal/measure/scale"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/single"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/sweep"
 )
@@ -25,6 +26,7 @@ var measurements = []struct {
 	run           func(ctx context.Context, args []string) error
 }{
 	{"sweep", "throughput, CPU, idle cost, watchers and failover, by build and shard count", sweep.Run},
+	{"scale", "writes by the number of nodes, each with the same CPU quota", scale.Run},
 	{"single", "the latency of one caller, against bare gRPC and a disk sync", single.Run},
 	{"overload", "goodput and latency at up to ten times the sustainable load", overload.Run},
 	{"memory", "memory per key, restarts and snapshots, beside Redis", memory.Run},

@@ -150,7 +150,7 @@ func measure(ctx context.Context, o options, apart []string) (*report, error) {
 func (o options) withCluster(ctx context.Context, apart []string, use func([]*client.Client) (*loadReport, error)) (l *loadReport, err error) {
 	var quotas cluster.Groups
 	if o.nodeCores > 0 {
-		if quotas, err = newQuotas(o.nodeCores, "n1", "n2", "n3"); err != nil {
+		if quotas, err = cluster.BoundCPU(o.nodeCores, "n1", "n2", "n3"); err != nil {
 			log.Printf("the nodes have no CPU quota: the generator may be the bottleneck (%v)", err)
 		}
 		defer quotas.Remove()
@@ -175,19 +175,6 @@ func (o options) withCluster(ctx context.Context, apart []string, use func([]*cl
 		l.NodeCores = o.nodeCores
 	}
 	return l, err
-}
-
-// quotaPeriod is how often a node gets its processor time. When it has used that it stands still until the next period,
-// so this must be short beside the latencies that are measured. The kernel gives no less than 1 ms at a time: a tenth
-// of a processor.
-const quotaPeriod = 10 * time.Millisecond
-
-// newQuotas bounds the processor time of each node; cores may be a fraction.
-func newQuotas(cores float64, nodes ...string) (cluster.Groups, error) {
-	period := quotaPeriod.Microseconds()
-	most := int64(cores * float64(period))
-	return cluster.NewGroups("cpu", cluster.Settings{"cpu.max": fmt.Sprintf("%d %d", most, period)},
-		cluster.Settings{"cpu.cfs_period_us": fmt.Sprint(period), "cpu.cfs_quota_us": fmt.Sprint(most)}, nodes...)
 }
 
 func (o options) measureLoad(ctx context.Context, load string, clients []*client.Client) (*loadReport, error) {
