@@ -9,6 +9,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/bench"
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/backup"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/dev"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/ingest"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
@@ -86,6 +87,11 @@ var exits = []struct {
 		"the damaged replicas will not start, and are rebuilt from their peers: see docs/operations.md"},
 	{errDiffers, exitError,
 		"a replica that differs from the majority is replaced automatically; otherwise see docs/operations.md"},
+	{backup.ErrTarget, exitUsage, "`ostraka backup --help` describes targets"},
+	{backup.ErrNoBackup, exitError, "check the target with `ostraka backup list`; `ostraka backup create` makes a backup"},
+	{backup.ErrDamaged, exitError,
+		"put back a good copy of the file, or choose another backup with --id; `ostraka backup list` shows them"},
+	{backup.ErrNewerFormat, exitError, "use the build that wrote the backup, or a later one"},
 	{dev.ErrPort, exitError, "choose other ports with --base-port, or stop what uses them"},
 	{dev.ErrLayout, exitUsage,
 		"repeat the flags that it was created with, choose another --data-dir, or remove the directory"},

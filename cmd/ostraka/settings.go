@@ -27,7 +27,9 @@ const flagConfig = "config"
 
 // settings marks flags as settings and adds --config.
 func settings(flags *pflag.FlagSet, names ...string) {
-	flags.String(flagConfig, "", "read settings from this TOML `file`, whose keys are flag names")
+	if flags.Lookup(flagConfig) == nil {
+		flags.String(flagConfig, "", "read settings from this TOML `file`, whose keys are flag names")
+	}
 	for _, name := range append(names, flagConfig) {
 		if err := flags.SetAnnotation(name, settingMark, nil); err != nil {
 			panic(err) // no such flag: a bug in this program

@@ -1,0 +1,174 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Point is one state of a cluster that can be restored.
+type Point struct {
+	// ID is that of its backup.
+	ID, ClusterID string
+	// Every write acknowledged before Time is part of the state. If Time is before the time that was asked for, the
+	// backup does not reach that far.
+	Time time.Time
+	// Keys and Bytes are those of the base: an estimate of what Items returns.
+	Keys, Bytes int64
+	// VersionMax is at least the version counter of every shard.
+	VersionMax uint64
+	Settings   Settings
+	// Auth holds users and roles, as the client exported them.
+	Auth []byte
+
+	backup *Backup
+	files  []file
+	// untilMs is the time from which changes are left out; 0: none are.
+	untilMs int64
+	// indexKeysMax bounds the memory of Items.
+	indexKeysMax int
+}
+
+// Select returns the latest state before until, or the latest of all if until is zero. It looks at the backup with an
+// ID, or at all if that is empty. It never passes over a damaged backup that might be the better one.
+// Errors: ErrNoBackup, ErrDamaged, ErrNewerFormat.
+func Select(ctx context.Context, t Target, id string, until time.Time) (*Point, error) {
+	b, err := choose(ctx, t, id, until)
+	if err != nil {
+		return nil, err
+	}
+	files, err := b.files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if until.IsZero() {
+		return b.point(ctx, files, b.Time, 0)
+	}
+	for len(files) > 0 && files[len(files)-1].TimeMs >= until.UnixMilli() {
+		files = files[:len(files)-1]
+	}
+	return b.point(ctx, files, b.reach(until), until.UnixMilli())
+}
+
+// reach is how close a backup comes to until.
+func (b *Backup) reach(until time.Time) time.Time {
+	if until.IsZero() || b.Time.Before(until) {
+		return b.Time
+	}
+	return until
+}
+
+func choose(ctx context.Context, t Target, id string, until time.Time) (best *Backup, _ error) {
+	backups, err := List(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	backups = slices.DeleteFunc(backups, func(b *Backup) bool { return id != "" && b.ID != id })
+	why := ""
+	for _, b := range backups {
+		switch {
+		case b.State == Unfinished && why == "":
+			why = fmt.Sprintf(": %s is unfinished", t.Locate(b.dir))
+		case b.State != Complete:
+		case !until.IsZero() && until.Before(b.From):
+			if why == "" || b == earliest(backups) {
+				why = fmt.Sprintf(" from before %s: the earliest is from %s", stamp(until), stamp(b.From))
+			}
+		case best == nil || !b.reach(until).Before(best.reach(until)):
+			best = b
+		}
+	}
+	for _, b := range backups {
+		if b.State == Damaged && b.mayBeat(best, until) {
+			return nil, b.Err
+		}
+	}
+	switch {
+	case best != nil:
+		return best, nil
+	case id != "" && len(backups) == 0:
+		why = fmt.Sprintf(" with ID %q", id)
+	}
+	return nil, fmt.Errorf("%s has %w%s", t.Locate(""), ErrNoBackup, why)
+}
+
+// earliest returns the first complete backup.
+func earliest(backups []*Backup) *Backup {
+	return backups[slices.IndexFunc(backups, func(b *Backup) bool { return b.State == Complete })]
+}
+
+// mayBeat reports whether a backup whose manifest is unreadable may come closer to until than best, which may be nil.
+// All that is known of it is when it began.
+func (b *Backup) mayBeat(best *Backup, until time.Time) bool {
+	if best == nil {
+		return true
+	}
+	began := func(b *Backup) string { return b.ID[:len(idTimeLayout)] }
+	return began(b) >= began(best) &&
+		(until.IsZero() || best.Time.Before(until) && began(b) <= until.UTC().Format(idTimeLayout))
+}
+
+func stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+
+func (b *Backup) point(ctx context.Context, files []file, at time.Time, untilMs int64) (*Point, error) {
+	p := &Point{ID: b.ID, ClusterID: b.ClusterID, Time: at, Keys: b.Keys, Bytes: b.DataBytes,
+		VersionMax: b.manifest.VersionMax, backup: b, files: files, untilMs: untilMs, indexKeysMax: indexKeysMax}
+	for _, f := range slices.Backward(files) {
+		if f.Kind != kindCluster || p.excludes(f.TimeMs) {
+			continue
+		}
+		var state clusterState
+		if err := b.read(ctx, f, func(data []byte) error { return json.Unmarshal(data, &state) }); err != nil {
+			return nil, err
+		}
+		p.Settings, p.Auth = state.Settings, state.Auth
+		return p, nil
+	}
+	return nil, b.damaged(manifestName, errors.New("it lists no settings"))
+}
+
+func (p *Point) excludes(timeMs int64) bool { return p.untilMs != 0 && timeMs >= p.untilMs }
+
+// pointName has the backup's ID, Time, untilMs, and the name of the last file.
+const pointName = "%s %x %x %s"
+
+// Name identifies the state in less than 100 bytes, for Reopen.
+func (p *Point) Name() string {
+	return fmt.Sprintf(pointName, p.ID, p.Time.UnixMilli(), p.untilMs, p.files[len(p.files)-1].Name)
+}
+
+// Reopen returns the state with a name, even if its backup has been extended since. Only VersionMax may be higher.
+// Errors: as Select.
+func Reopen(ctx context.Context, t Target, name string) (*Point, error) {
+	var id, last string
+	var timeMs, untilMs int64
+	if _, err := fmt.Sscanf(name, pointName, &id, &timeMs, &untilMs, &last); err != nil {
+		return nil, fmt.Errorf("%w named %q", ErrNoBackup, name)
+	}
+	b, err := choose(ctx, t, id, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	files, err := b.files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(files, func(f file) bool { return f.Name == last })
+	if i < 0 {
+		return nil, fmt.Errorf("%w: %s does not list %s", ErrNoBackup, t.Locate(b.path(manifestName)), last)
+	}
+	return b.point(ctx, files[:i+1], time.UnixMilli(timeMs).UTC(), untilMs)
+}
+
+// Verify reads every file that the state needs. Errors: ErrDamaged, for the first such file.
+func (p *Point) Verify(ctx context.Context) error {
+	for _, f := range p.files {
+		if err := p.backup.verifyFile(ctx, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,163 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ostraka-db/ostraka/client"
+	pb "github.com/ostraka-db/ostraka/proto"
+)
+
+// A scan that holds no snapshot shows each page at another time. The changes make it exact:
+//
+//	changes  start ──────────────────────────────────── mark ── commit ── mark ── commit ── …
+//	base            page ─ page ─ page ─ … ─ page ──┘
+//
+// The feed starts before the first page, and a mark is taken after the last. So a key either has a change in between,
+// and its last change is its state, or it has none, and any page showed its state. That holds at every position of the
+// feed from the mark on.
+
+// Cluster is the cluster that is backed up.
+type Cluster struct {
+	Client *client.Client
+	Admin  *client.Admin
+}
+
+// recording copies a cluster's changes into one backup. One goroutine uses it; a second, drain, reads the feed.
+type recording struct {
+	*writer
+	cluster  Cluster
+	feed     *client.BackupFeed
+	manifest manifest
+	// state is the encoded clusterState that was stored last.
+	state []byte
+
+	// feedMu guards the feed's position, and keeps changes and uploads in step with it.
+	feedMu  sync.Mutex
+	changes chunk
+	// latestMs is the time of the latest change.
+	latestMs int64
+}
+
+// startRecording records the changes after the manifest's token, or from now on if it has none. It works until life
+// ends or it is closed; ctx bounds only this call.
+func startRecording(ctx, life context.Context, c Cluster, t Target, m manifest) (*recording, error) {
+	feed, err := c.Client.BackupFeed(ctx, m.Token)
+	if err != nil {
+		return nil, err
+	}
+	r := &recording{writer: newWriter(life, t, &m), cluster: c, feed: feed, manifest: m}
+	r.changes.Kind = kindChanges
+	r.running.Go(r.drain)
+	return r, nil
+}
+
+func (r *recording) close() {
+	r.writer.close()
+	r.feed.Close()
+}
+
+func (r *recording) drain() {
+	for r.ctx.Err() == nil {
+		found, err := r.takeVersion()
+		if err != nil {
+			r.fail(fmt.Errorf("reading changes: %w", err))
+		} else if !found {
+			select {
+			case <-r.feed.Ready():
+			case <-r.ctx.Done():
+			}
+		}
+	}
+}
+
+func (r *recording) takeVersion() (found bool, _ error) {
+	r.feedMu.Lock()
+	defer r.feedMu.Unlock()
+	records, err := r.feed.Next()
+	for _, record := range records {
+		r.changes.appendChange(record)
+		r.latestMs = max(r.latestMs, record.TimeMs)
+		if len(r.changes.data) >= chunkBytes {
+			r.add(&r.changes)
+		}
+	}
+	return len(records) > 0, err
+}
+
+func (c *chunk) appendChange(record *pb.BackupRecord) {
+	c.data, c.TimeMs = record.AppendDelimited(c.data), min(cmp.Or(c.TimeMs, record.TimeMs), record.TimeMs)
+	if c.Records++; len(record.Lease) > 0 {
+		c.Attached++
+	}
+}
+
+// saveClusterState adds a file with the settings and users, if they have changed.
+func (r *recording) saveClusterState(ctx context.Context) error {
+	status, err := r.cluster.Client.Status(ctx)
+	if err != nil {
+		return err
+	}
+	state := clusterState{Settings: Settings{Eviction: status.Eviction, Replicas: status.Replicas,
+		Shards: len(status.Shards), Balancing: status.Balancing}}
+	data, err := json.Marshal(state)
+	if err == nil && !bytes.Equal(data, r.state) {
+		r.state = bytes.Clone(data)
+		r.add(&chunk{file{Kind: kindCluster, TimeMs: time.Now().UnixMilli()}, data})
+	}
+	return err
+}
+
+// mark is a position of the feed after every write that was acknowledged before time.
+type mark struct {
+	position client.BackupMark
+	time     time.Time
+}
+
+func (r *recording) mark(ctx context.Context) (m mark, err error) {
+	m.time = time.Now().UTC().Truncate(time.Millisecond)
+	m.position, err = r.feed.Mark(ctx)
+	return m, err
+}
+
+// markPoll is how often await looks at the feed.
+const markPoll = 5 * time.Millisecond
+
+// await waits until the feed has passed a mark. The next commit then covers the mark's time.
+func (r *recording) await(ctx context.Context, m mark) error {
+	for {
+		r.feedMu.Lock()
+		passed := r.feed.Passed(m.position)
+		r.feedMu.Unlock()
+		if passed {
+			r.manifest.Time = m.time
+			return nil
+		}
+		select {
+		case <-time.After(markPoll):
+		case <-r.ctx.Done():
+			return context.Cause(r.ctx)
+		case <-ctx.Done():
+			return fmt.Errorf("waiting for the changes up to %s: %w", stamp(m.time), context.Cause(ctx))
+		}
+	}
+}
+
+// commit stores the changes that have arrived, and then the manifest. After an error the recording must be closed.
+func (r *recording) commit() error {
+	m := &r.manifest
+	r.feedMu.Lock()
+	r.add(&r.changes)
+	m.Token, m.VersionMax = r.feed.Token()
+	uploads := r.takeUploads()
+	if m.From.IsZero() { // later than all that the first commit holds, none of which can be left out
+		m.From = time.UnixMilli(max(time.Now().UnixMilli(), r.latestMs) + 1).UTC()
+	}
+	r.feedMu.Unlock()
+	return r.writer.commit(m, uploads)
+}
