@@ -17,6 +17,8 @@ type Usage struct {
 	Largest []LargeKey `json:"largest,omitempty"`
 	// Silent lists the nodes that did not answer. Their figures are missing.
 	Silent []string `json:"silent,omitempty"`
+	// KeysHidden means that Hottest and Largest leave out keys that the user may not read.
+	KeysHidden bool `json:"keys_hidden,omitempty"`
 }
 
 // SlotUsage is one slot's size and load. Reads are estimated from samples at all replicas.
@@ -67,7 +69,7 @@ func (a *Admin) Usage(ctx context.Context, slots bool, keys int) (*Usage, error)
 	}); err != nil {
 		return nil, fmt.Errorf("usage: %w", err)
 	}
-	u := &Usage{Silent: resp.GetSilent()}
+	u := &Usage{Silent: resp.GetSilent(), KeysHidden: resp.GetKeysHidden()}
 	for _, s := range resp.GetSlots() {
 		u.Slots = append(u.Slots, SlotUsage{Slot: shard.Slot(s.GetSlot()), Shard: shard.ID(s.GetShard()), Keys: s.GetKeys(), Bytes: s.GetBytes(),
 			Expiring: s.GetExpiring(), ReadsPerSecond: s.GetReadsPerSecond(), WritesPerSecond: s.GetWritesPerSecond()})

@@ -916,7 +916,9 @@ type UsageResponse struct {
 	Hottest []*HotKey   `protobuf:"bytes,2,rep,name=hottest,proto3" json:"hottest,omitempty"`
 	Largest []*LargeKey `protobuf:"bytes,3,rep,name=largest,proto3" json:"largest,omitempty"`
 	// Nodes that did not answer: what they know is missing.
-	Silent        []string `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
+	Silent []string `protobuf:"bytes,4,rep,name=silent,proto3" json:"silent,omitempty"`
+	// hottest and largest leave out keys that the caller may not read.
+	KeysHidden    bool `protobuf:"varint,5,opt,name=keys_hidden,json=keysHidden,proto3" json:"keys_hidden,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,6 +979,13 @@ func (x *UsageResponse) GetSilent() []string {
 		return x.Silent
 	}
 	return nil
+}
+
+func (x *UsageResponse) GetKeysHidden() bool {
+	if x != nil {
+		return x.KeysHidden
+	}
+	return false
 }
 
 type VerifyRequest struct {
@@ -3017,12 +3026,14 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xb2\x01\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xd3\x01\n" +
 	"\rUsageResponse\x12+\n" +
 	"\x05slots\x18\x01 \x03(\v2\x15.ostraka.v1.SlotUsageR\x05slots\x12,\n" +
 	"\ahottest\x18\x02 \x03(\v2\x12.ostraka.v1.HotKeyR\ahottest\x12.\n" +
 	"\alargest\x18\x03 \x03(\v2\x14.ostraka.v1.LargeKeyR\alargest\x12\x16\n" +
-	"\x06silent\x18\x04 \x03(\tR\x06silent\"W\n" +
+	"\x06silent\x18\x04 \x03(\tR\x06silent\x12\x1f\n" +
+	"\vkeys_hidden\x18\x05 \x01(\bR\n" +
+	"keysHidden\"W\n" +
 	"\rVerifyRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\rR\x04from\x12\x1c\n" +

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"testing"
@@ -19,6 +20,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/exec/exectest"
 	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
@@ -96,6 +98,8 @@ type fakeServer struct {
 	conn     *grpc.ClientConn
 	kv       ostrakapb.KVClient
 }
+
+func openToAll(_ auth.Need, page http.Handler) http.Handler { return page }
 
 var discardLogger = slog.New(slog.DiscardHandler)
 

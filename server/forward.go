@@ -24,6 +24,7 @@ func (n *Node) newRouter() (*forward.Router, net.Listener) {
 			return "", false
 		},
 		Dial: n.dialNode, DialSelf: self.DialContext, Explain: explainer{n}.Explain, Spawn: n.background.Go,
+		DialOptions: nodeDialOptions(n.cfg.ID),
 		Limits: forward.Limits{BatchOpsMax: l.BatchOpsMax, BatchBytesMax: l.BatchBytesMax,
 			ScanItemsMax: l.ScanItemsMax, ScanBytesMax: l.ScanBytesMax, MessageBytesMax: l.messageBytesMax(),
 			StreamsMax: l.StreamsPerConnectionMax, RequestTimeout: l.RequestTimeout},

@@ -152,7 +152,7 @@ func TestCallsAreCounted(t *testing.T) {
 func sample(t *testing.T, m *metrics, line string) float64 {
 	t.Helper()
 	page := httptest.NewRecorder()
-	newHTTPHandler(newHealthService(), m, false).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	newHTTPHandler(newHealthService(), m, false, openToAll).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	for got := range strings.Lines(page.Body.String()) {
 		if text, found := strings.CutPrefix(got, line+" "); found {
 			value, err := strconv.ParseFloat(strings.TrimSpace(text), 64)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 )
 
 // Bounds of the HTTP listener.
@@ -34,10 +36,11 @@ func newHTTPServer(handler http.Handler) *http.Server {
 //	/livez         200 while the process answers at all: restart it otherwise
 //	/readyz        200 while the node reaches a majority and its replicas are healthy: send it traffic
 //	/debug/pprof/  profiles, only where asked for: they slow the node down and show its insides
-func newHTTPHandler(health *healthService, m *metrics, profiles bool) http.Handler {
+func newHTTPHandler(health *healthService, m *metrics, profiles bool,
+	require func(auth.Need, http.Handler) http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
-		Registry: m.registry, Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax}))
+	mux.Handle("GET /metrics", require(auth.Monitor, promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
+		Registry: m.registry, Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax})))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		answerProbe(w, http.StatusOK, "alive")
 	})
@@ -49,11 +52,13 @@ func newHTTPHandler(health *healthService, m *metrics, profiles bool) http.Handl
 		}
 	})
 	if profiles {
-		mux.HandleFunc("/debug/pprof/", pprof.Index) // and every named profile below it
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+		debug := http.NewServeMux()
+		mux.Handle("/debug/pprof/", require(auth.Admin, debug))
+		debug.HandleFunc("/debug/pprof/", pprof.Index) // and every named profile below it
+		debug.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+		debug.HandleFunc("/debug/pprof/profile", pprof.Profile)
+		debug.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+		debug.HandleFunc("/debug/pprof/trace", pprof.Trace)
 	}
 	return mux
 }

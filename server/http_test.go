@@ -37,7 +37,7 @@ func fetch(t *testing.T, s *httptest.Server, method, path string) (int, string) 
 func serveHTTP(t *testing.T, health *healthService, m *metrics, profiles bool) *httptest.Server {
 	t.Helper()
 	s := httptest.NewUnstartedServer(nil)
-	s.Config = newHTTPServer(newHTTPHandler(health, m, profiles))
+	s.Config = newHTTPServer(newHTTPHandler(health, m, profiles, openToAll))
 	s.Start()
 	t.Cleanup(s.Close)
 	return s

@@ -34,6 +34,7 @@ func execConfig(node nodeView, spawn func(func())) exec.Config {
 		Watches: watch.NewHubs(watch.Limits{WatchesMax: l.WatchesMax, BytesMax: l.WatchBytesMax}, spawn),
 		Limits: exec.Limits{Sizes: l.store(), BatchOpsMax: l.BatchOpsMax, BatchBytesMax: l.BatchBytesMax,
 			ScanItemsMax: l.ScanItemsMax, ScanBytesMax: l.ScanBytesMax, RequestTimeout: l.RequestTimeout},
+		Authorizer: exec.ByRoles{},
 	}
 }
 

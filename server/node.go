@@ -18,11 +18,13 @@ import (
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/storage"
 	"github.com/ostraka-db/ostraka/server/internal/admin"
+	"github.com/ostraka-db/ostraka/server/internal/audit"
 	"github.com/ostraka-db/ostraka/server/internal/connlimit"
 	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/forward"
 	"github.com/ostraka-db/ostraka/server/internal/jobs"
 	"github.com/ostraka-db/ostraka/server/internal/kvgrpc"
+	"github.com/ostraka-db/ostraka/server/internal/password"
 	"github.com/ostraka-db/ostraka/server/internal/recovery"
 	"github.com/ostraka-db/ostraka/server/internal/tlsconn"
 	"github.com/ostraka-db/ostraka/shard"
@@ -39,11 +41,17 @@ type Node struct {
 	jobs    *jobs.Service
 	health  *healthService
 	metrics *metrics
-	tls     nodeTLS
+	// passwords checks logins and hashes new passwords.
+	passwords *password.Verifier
+	// audit is set by Run; nil if there is no audit log.
+	audit *audit.Log
+	tls   nodeTLS
 	// exposed is set once the node listens beyond loopback.
 	exposed atomic.Bool
 	// listener is that of the gRPC port. Set by serve.
 	listener *connlimit.Listener
+	// access is set by serve.
+	access *access
 	// kv is set by newGRPCServer.
 	kv *kvgrpc.Service
 	// background joins the goroutines that serve.
@@ -58,6 +66,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: full, health: newHealthService()}
 	n.control = control.New(n.controlConfig())
+	n.passwords = password.NewVerifier(password.Config{})
 	n.jobs = jobs.New(n.control, full.Logger)
 	n.metrics = newMetrics(n, n.control.ReplicaStatuses)
 	if err := n.setUpTLS(); err != nil {
@@ -71,7 +80,7 @@ func (n *Node) controlConfig() control.Config {
 	return control.Config{
 		ID: shard.NodeID(c.ID), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Peers: c.Peers, Join: c.Join,
 		Expect: c.BootstrapExpect, Promise: c.promise(), Dial: c.Dial, DialNode: n.dialNode,
-		Logger: c.Logger, Fatal: c.Fatal,
+		DialOptions: nodeDialOptions(c.ID), Logger: c.Logger, Fatal: c.Fatal,
 		Storage: storage.Config{Dir: c.DataDir, FS: c.FS, Memory: c.Memory, SegmentBytes: c.SegmentBytes,
 			StallMax: c.stallMax, Sync: syncModes[c.Sync]},
 		Host: raftfsm.Config{Clock: c.Clock, HistoryBytes: c.WatchHistoryBytes, Timing: c.Timing, Proposer: c.Proposer,
@@ -119,6 +128,7 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	n.metrics.watchTransport(n.control.PeerStats)
 	n.listener = n.limitGRPC(listener)
+	n.access = n.newAccess()
 
 	router, self := n.newRouter()
 	defer router.Close()
@@ -167,7 +177,7 @@ type operations struct {
 
 // newGRPCServer registers every service.
 func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
-	s := grpc.NewServer(append(serverOptions(n, n.metrics, n.cfg.Logger), grpc.Creds(n.tls.Credentials()))...)
+	s := n.access.newServer(append(serverOptions(n, n.metrics, n.cfg.Logger), grpc.Creds(n.tls.Credentials()))...)
 	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
@@ -179,7 +189,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	n.control.Register(s)
 	n.health.register(s)
 	reflection.Register(s)
-	return s
+	return s.Server
 }
 
 // startHTTP serves metrics and health where asked; the function it returns ends that.
@@ -191,7 +201,7 @@ func (n *Node) startHTTP() (func(), error) {
 	if err != nil {
 		return nil, explainListen("http-listen", err)
 	}
-	s := newHTTPServer(newHTTPHandler(n.health, n.metrics, n.cfg.PProf))
+	s := newHTTPServer(newHTTPHandler(n.health, n.metrics, n.cfg.PProf, n.access.requireHTTP))
 	listener = n.tls.HTTP(s, limitHTTP(s, listener, n.cfg.budget(nil).HTTP))
 	n.background.Go(func() {
 		if err := s.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

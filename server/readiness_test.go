@@ -18,7 +18,7 @@ import (
 func (c *virtualCluster) readyz(i int) (code int, body string) {
 	n, answer := c.nodes[i], httptest.NewRecorder()
 	synctest.Wait()
-	newHTTPHandler(n.health, n.metrics, false).ServeHTTP(answer, httptest.NewRequest("GET", "/readyz", nil))
+	newHTTPHandler(n.health, n.metrics, false, openToAll).ServeHTTP(answer, httptest.NewRequest("GET", "/readyz", nil))
 	got, err := n.health.Check(c.t.Context(), &grpc_health_v1.HealthCheckRequest{})
 	if err != nil || (got.GetStatus() == healthy) != (answer.Code == 200) {
 		c.t.Errorf("/readyz is %d, gRPC health %v, %v", answer.Code, got, err)

@@ -88,7 +88,7 @@ func (n *Node) setUpTLS() error {
 		reloadFailing: prometheus.NewGauge(prometheus.GaugeOpts{Name: "ostraka_tls_reload_failing",
 			Help: "1 while the certificate files are invalid, so that the node keeps using the previous ones."}),
 		Endpoint: tlsconn.New(tlsconn.Config{Self: n.NodeID(), Mode: mode, Source: source,
-			NeedsLogin: func() bool { return false },
+			NeedsLogin: func() bool { return n.access.guard.NeedsIdentity() },
 			Refused: func(from net.Addr, why error) {
 				failures.Inc()
 				warn.Do(func() { n.cfg.Logger.Warn("TLS handshake failed", "from", from.String(), "error", why) })

@@ -142,6 +142,9 @@ of replicas, which covers all keys about every ten minutes, or less often with m
 			return err
 		}
 		return a.withUsage(cmd.Context(), c, false, top, func(u *client.Usage) error {
+			if u.KeysHidden {
+				a.say("keys that this user may not read are left out")
+			}
 			return a.printHotKeys(u, asJSON)
 		})
 	}

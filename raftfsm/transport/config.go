@@ -9,6 +9,8 @@ import (
 	"net"
 	"time"
 
+	"google.golang.org/grpc"
+
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
 )
@@ -48,6 +50,8 @@ type Config struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// DialNode opens a connection that will carry messages, and may check that it has reached the node. Nil: Dial.
 	DialNode func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
+	// DialOptions are added to every connection.
+	DialOptions []grpc.DialOption
 
 	// HeartbeatGather is how long a heartbeat, or an append without entries to a replica at rest, may wait for others to the
 	// same node; answers wait that long at most. Default 100 ms. More means fewer messages on an idle cluster, and leaders that

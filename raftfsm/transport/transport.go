@@ -244,6 +244,7 @@ func (t *Transport) resolve(node shard.NodeID) (string, error) {
 
 // connect prepares a connection; gRPC dials when it is used, and again when it broke.
 func (t *Transport) connect(dial func(context.Context) (net.Conn, error), more ...grpc.DialOption) (*grpc.ClientConn, error) {
+	more = append(more, t.cfg.DialOptions...)
 	return ostrakapb.Dial("node", func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }, append(more,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: t.redial(), MinConnectTimeout: t.cfg.DialTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MessageBytesMax), grpc.MaxCallSendMsgSize(MessageBytesMax)),

@@ -10,6 +10,8 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 	"github.com/ostraka-db/ostraka/server/internal/control"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
@@ -28,7 +30,7 @@ func (s *Service) Usage(ctx context.Context, r *ostrakapb.UsageRequest) (*ostrak
 		return nil, reqerr.Field("keys", fmt.Sprintf("%d is over the limit of %d", r.GetKeys(), usageKeysMax))
 	}
 	request := &ostrakapb.UsageRequest{Local: true, Slots: r.GetSlots(), Keys: r.GetKeys()}
-	local := func() *ostrakapb.UsageResponse { return usageOf(s.node.Host(), request) }
+	local := func() *ostrakapb.UsageResponse { return hideKeys(ctx, usageOf(s.node.Host(), request)) }
 	if r.GetLocal() {
 		return local(), nil
 	}
@@ -43,6 +45,19 @@ func (s *Service) Usage(ctx context.Context, r *ostrakapb.UsageRequest) (*ostrak
 		}
 	}
 	return answer, nil
+}
+
+// hideKeys removes the keys that the caller may not read. Each node does so for its own part.
+func hideKeys(ctx context.Context, part *ostrakapb.UsageResponse) *ostrakapb.UsageResponse {
+	id := auth.FromContext(ctx)
+	if id == nil || id.Node != "" || knownbad.UsageKeys { // the node itself asks
+		return part
+	}
+	all := len(part.Hottest) + len(part.Largest)
+	part.Hottest = slices.DeleteFunc(part.Hottest, func(h *ostrakapb.HotKey) bool { return !id.CanRead(h.Key) })
+	part.Largest = slices.DeleteFunc(part.Largest, func(l *ostrakapb.LargeKey) bool { return !id.CanRead(l.Key) })
+	part.KeysHidden = len(part.Hottest)+len(part.Largest) < all
+	return part
 }
 
 // usageOf is one node's part. host is nil while the node is starting.
@@ -120,6 +135,7 @@ func mergeUsage(parts []*ostrakapb.UsageResponse, keys int) *ostrakapb.UsageResp
 			answer.Hottest = append(answer.Hottest, h)
 		}
 		answer.Largest = append(answer.Largest, part.GetLargest()...)
+		answer.KeysHidden = answer.KeysHidden || part.GetKeysHidden()
 	}
 	slices.SortFunc(answer.Slots, func(a, b *ostrakapb.SlotUsage) int { return cmp.Compare(a.Slot, b.Slot) })
 	slices.SortFunc(answer.Hottest, func(a, b *ostrakapb.HotKey) int {

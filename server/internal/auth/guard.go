@@ -131,7 +131,7 @@ func (g *Guard) identifyDirect(conn Conn, c Credentials) *Identity {
 			return other
 		}
 	}
-	if last == nil && id.proof == byCertificate {
+	if id.proof == byCertificate {
 		_, err := id.grants(g.policy())
 		g.cfg.Audit.Login(id.Caller(), err)
 	}

@@ -158,7 +158,7 @@ func (n *Node) withConn(id shard.NodeID, address string, use func(*grpc.ClientCo
 	if n.cfg.DialNode != nil {
 		dial = func(ctx context.Context, _ string) (net.Conn, error) { return n.cfg.DialNode(ctx, id, address) }
 	}
-	conn, err := ostrakapb.Dial(address, dial)
+	conn, err := ostrakapb.Dial(address, dial, n.cfg.DialOptions...)
 	if err != nil {
 		return err
 	}

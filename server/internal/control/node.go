@@ -56,6 +56,8 @@ type Config struct {
 	// Dial and DialNode are as in transport.Config. DialNode is given no node where any will do.
 	Dial     func(ctx context.Context, address string) (net.Conn, error)
 	DialNode func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
+	// DialOptions are added to every connection to a node.
+	DialOptions []grpc.DialOption
 
 	Logger *slog.Logger
 	Fatal  func(error)
@@ -191,6 +193,7 @@ func (n *Node) newTransport() (*transport.Transport, error) {
 		},
 		Dial:          n.cfg.Dial,
 		DialNode:      n.cfg.DialNode,
+		DialOptions:   n.cfg.DialOptions,
 		AppendTimeout: appendTimeout,
 		Promise:       n.cfg.Promise,
 		Withhold:      time.Duration(n.identity.Load().PromisedMillis) * time.Millisecond,

@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -50,6 +51,8 @@ type Config struct {
 	// Dial connects to another node, and DialSelf to this one.
 	Dial     func(ctx context.Context, node shard.NodeID, address string) (net.Conn, error)
 	DialSelf func(context.Context) (net.Conn, error)
+	// DialOptions are added to every connection. They put the identity of a request's caller on its calls.
+	DialOptions []grpc.DialOption
 	// Explain gives the Router's own errors the form that those of other nodes have.
 	Explain func(error) (codes.Code, *pb.ErrorDetail)
 	// Spawn starts a goroutine that the node joins when it stops.

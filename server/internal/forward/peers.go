@@ -84,7 +84,7 @@ func (p *peers) dial(key peerKey, address string) (*grpc.ClientConn, error) {
 	if key.streams {
 		options = append(options, grpc.WithStaticStreamWindowSize(streamWindowBytes))
 	}
-	return pb.Dial(address, dial, options...)
+	return pb.Dial(address, dial, append(options, p.cfg.DialOptions...)...)
 }
 
 func (p *peers) close() {
