@@ -37,7 +37,7 @@ var mayImport = map[string][]string{
 	"server/internal/auth":    {"server/internal/audit", "server/internal/password", "server/internal/reqerr", "raftfsm", "shard"},
 	"server/internal/exec":    {"server/internal/auth", "server/internal/reqerr", "server/internal/watch", "raftfsm", "store", "shard"},
 	"server/internal/cursor":  {"server/internal/reqerr"},
-	"server/internal/forward": {"server/internal/cursor", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
+	"server/internal/forward": {"server/internal/auth", "server/internal/cursor", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	"server/internal/kvgrpc": {"server/internal/cursor", "server/internal/exec", "server/internal/forward",
 		"server/internal/auth", "server/internal/latency", "server/internal/reqerr", "server/internal/watch",
 		"raftfsm", "store", "shard", "proto"},

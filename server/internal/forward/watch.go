@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -189,6 +190,12 @@ func (s *watchStream) start(ctx context.Context, create *pb.WatchCreate) error {
 	from, err := s.router.checkCreate(create)
 	if err != nil {
 		return err
+	}
+	// The shards refuse the range too, but only after the first token has told the caller that the watch runs.
+	if id := auth.FromContext(ctx); id != nil {
+		if err := id.Range(create.GetStart(), create.GetEnd()); err != nil {
+			return err
+		}
 	}
 	release, err := s.router.admitStream() // its followers count too, once they run
 	if err != nil {
