@@ -54,7 +54,9 @@ var mayImport = map[string][]string{
 	"server/internal/admin": {"server/internal/auth", "server/internal/control", "server/internal/reqerr", "raftfsm", "store", "shard", "proto"},
 	// Users: their passwords, and the record of what they do.
 	"server/internal/password": {},
-	"server/internal/audit":    {"raftfsm/disk"},
+	"server/internal/audit":    {},
+	"server/internal/users": {"server/internal/control", "server/internal/password", "server/internal/reqerr", "raftfsm",
+		"shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// Its operator moves slots.

@@ -49,6 +49,10 @@ type Config struct {
 	// TLS secures both ports, and the connections to other nodes.
 	TLS TLSConfig
 
+	// AuditLog is the file that logins, refusals and administrative changes are appended to, or AuditToStdout; empty:
+	// none. It is not in FS.
+	AuditLog string
+
 	// Sync says when a write counts as durable: SyncAlways (the default) or SyncInterval.
 	Sync string
 

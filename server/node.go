@@ -109,6 +109,11 @@ func (n *Node) Run(ctx context.Context) (failed error) {
 	if err := recovery.CheckFinished(n.cfg.FS, n.cfg.DataDir); err != nil {
 		return err
 	}
+	var err error
+	if n.audit, err = n.cfg.openAudit(); err != nil {
+		return err
+	}
+	defer func() { failed = errors.Join(failed, n.audit.Close()) }()
 	if err := n.control.Open(ctx); err != nil {
 		return err
 	}
@@ -185,7 +190,9 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
 		DescribeTLS: n.describeTLS}
 	settings.Requests = kv.RequestCounts
-	admin.New(n.control, operations{n.control, n.jobs}, settings).Register(s)
+	adminService := admin.New(n.control, operations{n.control, n.jobs}, settings)
+	adminService.Register(s)
+	ostrakapb.RegisterAuthServer(s, n.newUsersService(adminService))
 	n.control.Register(s)
 	n.health.register(s)
 	reflection.Register(s)
