@@ -76,12 +76,20 @@ const (
 	clusterCallTimeout = 6 * time.Second
 )
 
-// callCluster calls an idempotent method of the Cluster service on any member, and retries until the deadline while
-// the cluster is unavailable. If the method changes the cluster and an attempt may have succeeded, the error is
-// ErrOutcomeUnknown.
+// callCluster is callMember for a method of the Cluster service.
 func callCluster[Req, Resp any](ctx context.Context, a *Admin, changes bool,
 	method func(ostrakapb.ClusterClient, context.Context, Req, ...grpc.CallOption) (Resp, error), req Req,
 ) (resp Resp, err error) {
+	err = a.callMember(ctx, changes, func(ctx context.Context, n *node) (err error) {
+		resp, err = method(ostrakapb.NewClusterClient(n.conn), ctx, req)
+		return err
+	})
+	return resp, err
+}
+
+// callMember makes an idempotent call on any member, and retries until the deadline while the cluster is unavailable.
+// If the call changes the cluster and an attempt may have succeeded, the error is ErrOutcomeUnknown.
+func (a *Admin) callMember(ctx context.Context, changes bool, attempt func(context.Context, *node) error) error {
 	ctx, cancel := a.cfg.bounded(ctx)
 	defer cancel()
 	maybeDone := false
@@ -89,21 +97,21 @@ func callCluster[Req, Resp any](ctx context.Context, a *Admin, changes bool,
 		ctx, cancel := context.WithTimeout(ctx, clusterCallTimeout)
 		defer cancel()
 		ctx, mark := withSendMark(ctx)
-		if resp, err = method(ostrakapb.NewClusterClient(n.conn), ctx, req); err == nil {
+		if err = attempt(ctx, n); err == nil {
 			a.members.answered(n)
 		} else if changes && errors.Is(understand(err, true, mark.sent.Load()).err, ErrOutcomeUnknown) {
 			maybeDone = true
 		}
 		return err
 	}
-	err = a.pool.untilReady(ctx, true, func() error { return a.anyMember(ctx, call) })
+	err := a.pool.untilReady(ctx, true, func() error { return a.anyMember(ctx, call) })
 	if invalid, ok := errors.AsType[*InvalidError](err); ok && invalid.Field == "" { // no argument is at fault
 		err = fmt.Errorf("%w: %s", ErrRefused, strings.TrimPrefix(invalid.Message, "cluster change refused: "))
 	}
 	if maybeDone && errors.Is(err, ErrUnavailable) {
 		err = fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
 	}
-	return resp, err
+	return err
 }
 
 // anyMember asks the members in turn. Unlike askAny it does not divide the time among them: there may be hundreds.

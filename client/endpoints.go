@@ -29,7 +29,7 @@ func (c *config) parseEndpoints(endpoints []string) ([]string, error) {
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("%w: %w", ErrNoEndpoint, &InvalidError{Field: "endpoints", Message: "none given"})
 	}
-	return addresses, nil
+	return addresses, c.checkLogin(addresses)
 }
 
 // stripURL removes "http://", with TLS also "https://", and a trailing slash.

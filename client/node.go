@@ -137,6 +137,8 @@ type pool struct {
 	dialer  func(context.Context, string) (net.Conn, error) // nil: TCP
 	tls     func() *tls.Config                              // nil: plaintext
 	options []grpc.DialOption
+	// login returns the options with which a connection to an address sends the password.
+	login func(address string) []grpc.DialOption
 	// header and beat are for the nodes' pipelines. Without a header there must be no calls over them.
 	header func() *ostrakapb.Header
 	beat   time.Duration
@@ -162,7 +164,8 @@ func newPool(cfg *config, more ...grpc.DialOption) *pool {
 		}),
 	}
 	return &pool{dialer: cfg.dialer, tls: cfg.tls, options: append(options, more...), nodes: make(map[string]*node),
-		beat: min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}
+		login: cfg.loginOptions,
+		beat:  min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}
 }
 
 // node returns the node of an address, known or new. It connects to nothing yet.
@@ -176,7 +179,8 @@ func (p *pool) node(address string) (*node, error) {
 		return nil, ErrClosed
 	}
 	security := newNodeSecurity(p.tls, address)
-	conn, err := ostrakapb.Dial(address, p.dialer, slices.Concat(p.options, security.dialOptions())...)
+	conn, err := ostrakapb.Dial(address, p.dialer,
+		slices.Concat(p.options, security.dialOptions(), p.login(address))...)
 	if err != nil {
 		return nil, &InvalidError{Field: "address " + address, Message: err.Error()}
 	}

@@ -46,6 +46,7 @@ type config struct {
 	// tls returns the configuration for a new connection; nil: plaintext. tlsErr is why its files were not read.
 	tls    func() *tls.Config
 	tlsErr error
+	login  *login // nil: no password
 	// clientID is drawn at random: two clients with one identity would be taken for each other.
 	clientID [16]byte
 }
