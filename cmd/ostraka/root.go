@@ -40,6 +40,7 @@ type app struct {
 const (
 	groupCluster = "cluster"
 	groupData    = "data"
+	groupAccess  = "access"
 	groupTools   = "tools"
 )
 
@@ -97,6 +98,7 @@ or 2GB.`,
 	root.AddGroup(
 		&cobra.Group{ID: groupCluster, Title: "Nodes and clusters:"},
 		&cobra.Group{ID: groupData, Title: "Keys and values:"},
+		&cobra.Group{ID: groupAccess, Title: "Users and roles:"},
 		&cobra.Group{ID: groupTools, Title: "Tools:"},
 	)
 	add := func(group string, commands ...*cobra.Command) {
@@ -111,6 +113,7 @@ or 2GB.`,
 	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),
 		a.replCommand())
+	add(groupAccess, a.userCommand(), a.roleCommand(), a.authCommand())
 	add(groupTools, a.certCommand(), a.benchCommand(), a.walCommand(), a.versionCommand())
 	root.SetHelpCommandGroupID(groupTools)
 	root.SetCompletionCommandGroupID(groupTools)
@@ -140,6 +143,9 @@ func (a *app) prepare(cmd *cobra.Command, knownKeys []string) {
 			}
 			if timeout, err := cmd.Flags().GetDuration(flagTimeout); err == nil && timeout <= 0 {
 				return usagef("--timeout must be positive")
+			}
+			if err := applyPassword(cmd.Flags(), a.lookupEnv); err != nil {
+				return err
 			}
 			a.begun = true
 			return run(cmd, args)

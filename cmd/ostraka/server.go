@@ -1,6 +1,8 @@
 package main
 
 import (
+	"path/filepath"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -47,6 +49,12 @@ func (a *app) serverCommand() *cobra.Command {
 		if cfg.DrainTimeout < 0 {
 			return usagef("--drain-timeout must not be negative")
 		}
+		switch cfg.AuditLog {
+		case "":
+			cfg.AuditLog = filepath.Join(cfg.DataDir, "audit.log")
+		case "off":
+			cfg.AuditLog = ""
+		}
 		node, err := server.New(cfg)
 		if err != nil {
 			return err
@@ -72,6 +80,8 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
 	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve /metrics, /livez and /readyz on")
 	flags.BoolVar(&cfg.PProf, "pprof", false, "serve Go profiles under /debug/pprof/ on --http-listen")
+	flags.StringVar(&cfg.AuditLog, "audit-log", "", "`file` for logins, refusals and administrative changes, as JSON "+
+		"lines; - for stdout, or off (default audit.log in --data-dir)")
 	flags.StringVar(&cfg.Sync, "sync", server.SyncAlways, "fsync `mode`: always, before a write is acknowledged; "+
 		"or interval, within 100 ms after, so that a power failure can lose writes")
 	flags.DurationVar(&cfg.Timing.Election, "election-timeout", 0,

@@ -22,6 +22,8 @@ type security struct {
 	certsDir, caCert, cert, key string
 	// user is empty unless it was given.
 	user string
+	// password is set by applyPassword, and only for a user without a certificate.
+	password string
 }
 
 // values returns the fields by the names of their flags.
@@ -37,12 +39,13 @@ func (s *security) addFlags(flags *pflag.FlagSet) (names []string) {
 		flagCACert:    "connect over TLS, and trust the CAs in this `file`",
 		"client-cert": "`file` with the user's certificate",
 		"client-key":  "`file` with the key of --client-cert",
-		flagUser:      "`name` of the user to act as (default root)",
+		flagUser:      "`name` of the user to act as (default root); without a certificate, set OSTRAKA_PASSWORD",
 	}
 	for name, value := range s.values() {
 		flags.StringVar(value, name, "", usage[name])
 		names = append(names, name)
 	}
+	flags.Lookup(flagUser).Value = userFlag{flags.Lookup(flagUser).Value, s}
 	return names
 }
 
@@ -52,15 +55,20 @@ func (s *security) files() certs.Files {
 	if s.certsDir != "" {
 		dir = certs.Dir(s.certsDir).Client(cmp.Or(s.user, defaultUser))
 	}
+	if s.password != "" {
+		dir.Cert, dir.Key = "", ""
+	}
 	return certs.Files{CA: cmp.Or(s.caCert, dir.CA), Cert: cmp.Or(s.cert, dir.Cert), Key: cmp.Or(s.key, dir.Key)}
 }
 
-func (s *security) options() []client.Option {
-	files := s.files()
-	if files == (certs.Files{}) {
-		return nil
+func (s *security) options() (options []client.Option) {
+	if files := s.files(); files != (certs.Files{}) {
+		options = append(options, client.WithTLSFiles(files.CA, files.Cert, files.Key))
 	}
-	return []client.Option{client.WithTLSFiles(files.CA, files.Cert, files.Key)}
+	if s.password != "" {
+		options = append(options, client.WithPassword(cmp.Or(s.user, defaultUser), s.password))
+	}
+	return options
 }
 
 func serverTLSFlags(flags *pflag.FlagSet, cfg *server.TLSConfig) {
