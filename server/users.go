@@ -7,7 +7,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/server/internal/admin"
 	"github.com/ostraka-db/ostraka/server/internal/audit"
-	"github.com/ostraka-db/ostraka/server/internal/tlsconn"
+	"github.com/ostraka-db/ostraka/server/internal/auth"
 	"github.com/ostraka-db/ostraka/server/internal/users"
 )
 
@@ -33,7 +33,12 @@ func (n *Node) newUsersService(status *admin.Service) *users.Service {
 	return users.New(users.Config{Node: n.control, Passwords: n.passwords, CallerOf: provenCaller, Status: status.Status})
 }
 
+// provenCaller leaves out a name that is only claimed. While users are off, a password may not have been checked.
 func provenCaller(ctx context.Context) users.Caller {
-	peer := tlsconn.PeerOf(ctx)
-	return users.Caller{User: peer.User, Certificate: peer.User != "", Secure: peer.TLS || peer.Loopback}
+	id := auth.FromContext(ctx)
+	caller := users.Caller{Certificate: id.ByCertificate(), Secure: id.Secure}
+	if caller.Certificate || id.Caller().Method == "password" {
+		caller.User = id.User
+	}
+	return caller
 }
