@@ -313,6 +313,8 @@ type Status struct {
 	Balancing *Balancing `json:"balancing,omitempty"`
 	// Jobs are the unfinished jobs.
 	Jobs []Job `json:"jobs,omitempty"`
+	// Restore is set while the cluster holds only a part of a backup.
+	Restore UnfinishedRestore `json:"restore,omitzero"`
 }
 
 // NodeStatus is one node's state.
@@ -346,6 +348,8 @@ type NodeStatus struct {
 	MemoryOver       bool   `json:"memory_over,omitempty"`
 	// Leaving reports that the node is being removed.
 	Leaving bool `json:"leaving,omitempty"`
+	// Resources is zero if the node was unreachable or is of an older build.
+	Resources NodeResources `json:"resources,omitzero"`
 	// TLSMode is "off", "allow", "prefer" or "require"; empty if the node was unreachable or its build has no TLS.
 	TLSMode string `json:"tls_mode,omitempty"`
 	// ListenAddress is that of the gRPC port. LoopbackOnly means that no port can be reached from another machine.
@@ -411,6 +415,7 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 		Nodes:       []NodeStatus{},
 		Shards:      []ShardStatus{},
 		Replicas:    int(p.GetReplicas()),
+		Restore:     restoreFromProto(p.GetRestore()),
 	}
 	if p.GetBalancing() != nil {
 		s.Balancing = new(balancingFromProto(p.GetBalancing()))
@@ -442,7 +447,8 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 			MemoryLimitBytes: n.GetMemoryLimitBytes(),
 			MemoryOver:       n.GetMemoryOver(),
 
-			Leaving: n.GetLeaving(),
+			Leaving:   n.GetLeaving(),
+			Resources: resourcesFromProto(n.GetResources()),
 
 			TLSMode:                n.GetTlsMode(),
 			ListenAddress:          n.GetListenAddress(),

@@ -108,3 +108,34 @@ func (c *Client) restore(ctx context.Context, floor uint64, items []RestoreItem,
 	}
 	return nil
 }
+
+// UnfinishedRestore is the record that a cluster keeps while it holds only a part of a backup. The zero value means
+// that there is none.
+type UnfinishedRestore struct {
+	// Floor is the one given to [Client.Restore]. It identifies the restore.
+	Floor uint64 `json:"floor"`
+	// Backup is the backup's ID, Point names the exact state, and Request is how the operator asked for it. Each has at
+	// most 512 bytes.
+	Backup  string `json:"backup"`
+	Point   string `json:"point"`
+	Request string `json:"request,omitempty"`
+	// Done counts the backup's first items, which need not be written again.
+	Done uint64 `json:"done"`
+}
+
+// SwapRestore replaces the cluster's record of an unfinished restore with next, if its Floor is expectedFloor, and
+// returns the record as it is afterwards. With zero arguments it only reads.
+//
+// Errors: [ErrUnsupported] below format level 4, [ErrUnavailable], [ErrOutcomeUnknown]. It is safe to repeat.
+func (a *Admin) SwapRestore(ctx context.Context, expectedFloor uint64, next UnfinishedRestore) (UnfinishedRestore, error) {
+	req := &ostrakapb.SwapRestoreRequest{ExpectedFloor: expectedFloor, Next: &ostrakapb.UnfinishedRestore{
+		Floor: next.Floor, Backup: next.Backup, Point: next.Point, Request: next.Request, Done: next.Done}}
+	changes := expectedFloor != 0 || next.Floor != 0
+	resp, err := callCluster(ctx, a, changes, ostrakapb.ClusterClient.SwapRestore, req)
+	return restoreFromProto(resp.GetRestore()), err
+}
+
+func restoreFromProto(p *ostrakapb.UnfinishedRestore) UnfinishedRestore {
+	return UnfinishedRestore{Floor: p.GetFloor(), Backup: p.GetBackup(), Point: p.GetPoint(), Request: p.GetRequest(),
+		Done: p.GetDone()}
+}

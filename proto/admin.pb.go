@@ -72,6 +72,194 @@ func (ClockDecision) EnumDescriptor() ([]byte, []int) {
 	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
+// UnfinishedRestore is kept while a cluster holds only a part of a backup.
+type UnfinishedRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in RestoreRequest, and not 0. It identifies the restore.
+	Floor uint64 `protobuf:"varint,1,opt,name=floor,proto3" json:"floor,omitempty"`
+	// The backup's ID, the exact state, and how the operator asked for it. At most 512 bytes each.
+	Backup  string `protobuf:"bytes,2,opt,name=backup,proto3" json:"backup,omitempty"`
+	Point   string `protobuf:"bytes,5,opt,name=point,proto3" json:"point,omitempty"`
+	Request string `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	// How many of the backup's first items need not be written again.
+	Done          uint64 `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnfinishedRestore) Reset() {
+	*x = UnfinishedRestore{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnfinishedRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnfinishedRestore) ProtoMessage() {}
+
+func (x *UnfinishedRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnfinishedRestore.ProtoReflect.Descriptor instead.
+func (*UnfinishedRestore) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *UnfinishedRestore) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+func (x *UnfinishedRestore) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
+func (x *UnfinishedRestore) GetPoint() string {
+	if x != nil {
+		return x.Point
+	}
+	return ""
+}
+
+func (x *UnfinishedRestore) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *UnfinishedRestore) GetDone() uint64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+type SwapRestoreRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Another node has passed it on to this one, as the meta group's leader.
+	Forwarded bool `protobuf:"varint,1,opt,name=forwarded,proto3" json:"forwarded,omitempty"`
+	// Nothing changes unless the present record has this floor; 0: unless there is none.
+	ExpectedFloor uint64 `protobuf:"varint,2,opt,name=expected_floor,json=expectedFloor,proto3" json:"expected_floor,omitempty"`
+	// Absent: remove the record.
+	Next          *UnfinishedRestore `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwapRestoreRequest) Reset() {
+	*x = SwapRestoreRequest{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwapRestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwapRestoreRequest) ProtoMessage() {}
+
+func (x *SwapRestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwapRestoreRequest.ProtoReflect.Descriptor instead.
+func (*SwapRestoreRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SwapRestoreRequest) GetForwarded() bool {
+	if x != nil {
+		return x.Forwarded
+	}
+	return false
+}
+
+func (x *SwapRestoreRequest) GetExpectedFloor() uint64 {
+	if x != nil {
+		return x.ExpectedFloor
+	}
+	return 0
+}
+
+func (x *SwapRestoreRequest) GetNext() *UnfinishedRestore {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+type SwapRestoreResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The record afterwards, if there is one.
+	Restore       *UnfinishedRestore `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwapRestoreResponse) Reset() {
+	*x = SwapRestoreResponse{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwapRestoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwapRestoreResponse) ProtoMessage() {}
+
+func (x *SwapRestoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwapRestoreResponse.ProtoReflect.Descriptor instead.
+func (*SwapRestoreResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SwapRestoreResponse) GetRestore() *UnfinishedRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
 type QuorumsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only the groups that this node leads, without asking others.
@@ -82,7 +270,7 @@ type QuorumsRequest struct {
 
 func (x *QuorumsRequest) Reset() {
 	*x = QuorumsRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +282,7 @@ func (x *QuorumsRequest) String() string {
 func (*QuorumsRequest) ProtoMessage() {}
 
 func (x *QuorumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[0]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +295,7 @@ func (x *QuorumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumsRequest.ProtoReflect.Descriptor instead.
 func (*QuorumsRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{0}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *QuorumsRequest) GetLocal() bool {
@@ -130,7 +318,7 @@ type QuorumsResponse struct {
 
 func (x *QuorumsResponse) Reset() {
 	*x = QuorumsResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +330,7 @@ func (x *QuorumsResponse) String() string {
 func (*QuorumsResponse) ProtoMessage() {}
 
 func (x *QuorumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[1]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +343,7 @@ func (x *QuorumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumsResponse.ProtoReflect.Descriptor instead.
 func (*QuorumsResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{1}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *QuorumsResponse) GetQuorums() []*Quorum {
@@ -193,7 +381,7 @@ type Quorum struct {
 
 func (x *Quorum) Reset() {
 	*x = Quorum{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -205,7 +393,7 @@ func (x *Quorum) String() string {
 func (*Quorum) ProtoMessage() {}
 
 func (x *Quorum) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[2]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -218,7 +406,7 @@ func (x *Quorum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quorum.ProtoReflect.Descriptor instead.
 func (*Quorum) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Quorum) GetGroup() uint32 {
@@ -260,7 +448,7 @@ type QuorumVoter struct {
 
 func (x *QuorumVoter) Reset() {
 	*x = QuorumVoter{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -272,7 +460,7 @@ func (x *QuorumVoter) String() string {
 func (*QuorumVoter) ProtoMessage() {}
 
 func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[3]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -285,7 +473,7 @@ func (x *QuorumVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuorumVoter.ProtoReflect.Descriptor instead.
 func (*QuorumVoter) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *QuorumVoter) GetNode() string {
@@ -313,7 +501,7 @@ type DecideClockRequest struct {
 
 func (x *DecideClockRequest) Reset() {
 	*x = DecideClockRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -325,7 +513,7 @@ func (x *DecideClockRequest) String() string {
 func (*DecideClockRequest) ProtoMessage() {}
 
 func (x *DecideClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[4]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -338,7 +526,7 @@ func (x *DecideClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideClockRequest.ProtoReflect.Descriptor instead.
 func (*DecideClockRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DecideClockRequest) GetLocal() bool {
@@ -365,7 +553,7 @@ type DecideClockResponse struct {
 
 func (x *DecideClockResponse) Reset() {
 	*x = DecideClockResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -377,7 +565,7 @@ func (x *DecideClockResponse) String() string {
 func (*DecideClockResponse) ProtoMessage() {}
 
 func (x *DecideClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[5]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -390,7 +578,7 @@ func (x *DecideClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideClockResponse.ProtoReflect.Descriptor instead.
 func (*DecideClockResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DecideClockResponse) GetShards() []uint32 {
@@ -412,7 +600,7 @@ type ConfigureRequest struct {
 
 func (x *ConfigureRequest) Reset() {
 	*x = ConfigureRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +612,7 @@ func (x *ConfigureRequest) String() string {
 func (*ConfigureRequest) ProtoMessage() {}
 
 func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[6]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +625,7 @@ func (x *ConfigureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureRequest.ProtoReflect.Descriptor instead.
 func (*ConfigureRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ConfigureRequest) GetForwarded() bool {
@@ -464,7 +652,7 @@ type ConfigureResponse struct {
 
 func (x *ConfigureResponse) Reset() {
 	*x = ConfigureResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +664,7 @@ func (x *ConfigureResponse) String() string {
 func (*ConfigureResponse) ProtoMessage() {}
 
 func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[7]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +677,7 @@ func (x *ConfigureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigureResponse.ProtoReflect.Descriptor instead.
 func (*ConfigureResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConfigureResponse) GetEviction() string {
@@ -509,7 +697,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -521,7 +709,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[8]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -534,7 +722,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpgradeRequest) GetForwarded() bool {
@@ -555,7 +743,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +755,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[9]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +768,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpgradeResponse) GetBefore() uint32 {
@@ -611,7 +799,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +811,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[10]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +824,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UsageRequest) GetLocal() bool {
@@ -678,7 +866,7 @@ type SlotUsage struct {
 
 func (x *SlotUsage) Reset() {
 	*x = SlotUsage{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -690,7 +878,7 @@ func (x *SlotUsage) String() string {
 func (*SlotUsage) ProtoMessage() {}
 
 func (x *SlotUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[11]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -703,7 +891,7 @@ func (x *SlotUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotUsage.ProtoReflect.Descriptor instead.
 func (*SlotUsage) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SlotUsage) GetShard() uint32 {
@@ -770,7 +958,7 @@ type HotKey struct {
 
 func (x *HotKey) Reset() {
 	*x = HotKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +970,7 @@ func (x *HotKey) String() string {
 func (*HotKey) ProtoMessage() {}
 
 func (x *HotKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[12]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +983,7 @@ func (x *HotKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotKey.ProtoReflect.Descriptor instead.
 func (*HotKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HotKey) GetShard() uint32 {
@@ -853,7 +1041,7 @@ type LargeKey struct {
 
 func (x *LargeKey) Reset() {
 	*x = LargeKey{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +1053,7 @@ func (x *LargeKey) String() string {
 func (*LargeKey) ProtoMessage() {}
 
 func (x *LargeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[13]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +1066,7 @@ func (x *LargeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LargeKey.ProtoReflect.Descriptor instead.
 func (*LargeKey) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LargeKey) GetShard() uint32 {
@@ -925,7 +1113,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1125,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[14]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1138,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UsageResponse) GetSlots() []*SlotUsage {
@@ -1001,7 +1189,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1201,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[15]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1214,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VerifyRequest) GetShard() uint32 {
@@ -1069,7 +1257,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1269,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[16]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1282,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VerifyResponse) GetFrom() uint32 {
@@ -1172,7 +1360,7 @@ type VerifiedReplica struct {
 
 func (x *VerifiedReplica) Reset() {
 	*x = VerifiedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1184,7 +1372,7 @@ func (x *VerifiedReplica) String() string {
 func (*VerifiedReplica) ProtoMessage() {}
 
 func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[17]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1197,7 +1385,7 @@ func (x *VerifiedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifiedReplica.ProtoReflect.Descriptor instead.
 func (*VerifiedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *VerifiedReplica) GetReplica() uint64 {
@@ -1237,7 +1425,7 @@ type SlotDifference struct {
 
 func (x *SlotDifference) Reset() {
 	*x = SlotDifference{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1437,7 @@ func (x *SlotDifference) String() string {
 func (*SlotDifference) ProtoMessage() {}
 
 func (x *SlotDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[18]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1450,7 @@ func (x *SlotDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotDifference.ProtoReflect.Descriptor instead.
 func (*SlotDifference) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SlotDifference) GetSlot() uint32 {
@@ -1311,7 +1499,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1511,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[19]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1524,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NodeSpec) GetId() string {
@@ -1373,7 +1561,7 @@ type BootstrapRequest struct {
 
 func (x *BootstrapRequest) Reset() {
 	*x = BootstrapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1573,7 @@ func (x *BootstrapRequest) String() string {
 func (*BootstrapRequest) ProtoMessage() {}
 
 func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[20]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1586,7 @@ func (x *BootstrapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapRequest.ProtoReflect.Descriptor instead.
 func (*BootstrapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BootstrapRequest) GetNodes() []*NodeSpec {
@@ -1437,7 +1625,7 @@ type BootstrapResponse struct {
 
 func (x *BootstrapResponse) Reset() {
 	*x = BootstrapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1637,7 @@ func (x *BootstrapResponse) String() string {
 func (*BootstrapResponse) ProtoMessage() {}
 
 func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[21]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1650,7 @@ func (x *BootstrapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapResponse.ProtoReflect.Descriptor instead.
 func (*BootstrapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BootstrapResponse) GetClusterId() string {
@@ -1510,7 +1698,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1710,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[22]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1723,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StatusRequest) GetLocal() bool {
@@ -1574,6 +1762,8 @@ type NodeStatus struct {
 	FormatLevelMax uint32 `protobuf:"varint,20,opt,name=format_level_max,json=formatLevelMax,proto3" json:"format_level_max,omitempty"`
 	// The node is being removed: it gets no new replicas, and gives up those that it has.
 	Leaving bool `protobuf:"varint,21,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// Absent if the node was not reached, or is of an older build.
+	Resources *NodeResources `protobuf:"bytes,80,opt,name=resources,proto3" json:"resources,omitempty"`
 	// "off", "allow", "prefer" or "require". Empty if the node was not reached, or its build has no TLS.
 	TlsMode string `protobuf:"bytes,60,opt,name=tls_mode,json=tlsMode,proto3" json:"tls_mode,omitempty"`
 	// The address of the gRPC port, as configured.
@@ -1591,7 +1781,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1793,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[23]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1806,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeStatus) GetId() string {
@@ -1731,6 +1921,13 @@ func (x *NodeStatus) GetLeaving() bool {
 	return false
 }
 
+func (x *NodeStatus) GetResources() *NodeResources {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
 func (x *NodeStatus) GetTlsMode() string {
 	if x != nil {
 		return x.TlsMode
@@ -1791,7 +1988,7 @@ type RequestCounts struct {
 
 func (x *RequestCounts) Reset() {
 	*x = RequestCounts{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +2000,7 @@ func (x *RequestCounts) String() string {
 func (*RequestCounts) ProtoMessage() {}
 
 func (x *RequestCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[24]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +2013,7 @@ func (x *RequestCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestCounts.ProtoReflect.Descriptor instead.
 func (*RequestCounts) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RequestCounts) GetReads() []uint64 {
@@ -1854,6 +2051,146 @@ func (x *RequestCounts) GetFailed() uint64 {
 	return 0
 }
 
+// NodeResources is what a node reports of its machine. A figure that it cannot tell is 0.
+type NodeResources struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's clock, as Unix time in milliseconds.
+	WallTimeMs int64 `protobuf:"varint,1,opt,name=wall_time_ms,json=wallTimeMs,proto3" json:"wall_time_ms,omitempty"`
+	// How far that is ahead of the answering node's clock, give or take clock_error_ms.
+	ClockOffsetMs int64 `protobuf:"varint,2,opt,name=clock_offset_ms,json=clockOffsetMs,proto3" json:"clock_offset_ms,omitempty"`
+	ClockErrorMs  int64 `protobuf:"varint,3,opt,name=clock_error_ms,json=clockErrorMs,proto3" json:"clock_error_ms,omitempty"`
+	// The median duration of the latest syncs of the write-ahead log.
+	SyncUs        int64  `protobuf:"varint,4,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`
+	DiskFreeBytes uint64 `protobuf:"varint,5,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
+	// There is no space for another log segment; the disk does not respond.
+	DiskFull    bool `protobuf:"varint,6,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
+	DiskStalled bool `protobuf:"varint,7,opt,name=disk_stalled,json=diskStalled,proto3" json:"disk_stalled,omitempty"`
+	// The memory of the machine, or the limit of the node's cgroup if that is less.
+	MachineMemoryBytes uint64 `protobuf:"varint,8,opt,name=machine_memory_bytes,json=machineMemoryBytes,proto3" json:"machine_memory_bytes,omitempty"`
+	// The process's limit, and the lowest that suits the node's replicas.
+	OpenFilesLimit  uint32 `protobuf:"varint,9,opt,name=open_files_limit,json=openFilesLimit,proto3" json:"open_files_limit,omitempty"`
+	OpenFilesWanted uint32 `protobuf:"varint,10,opt,name=open_files_wanted,json=openFilesWanted,proto3" json:"open_files_wanted,omitempty"`
+	// Of clients.
+	Connections    uint32 `protobuf:"varint,11,opt,name=connections,proto3" json:"connections,omitempty"`
+	ConnectionsMax uint32 `protobuf:"varint,12,opt,name=connections_max,json=connectionsMax,proto3" json:"connections_max,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *NodeResources) Reset() {
+	*x = NodeResources{}
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeResources) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeResources) ProtoMessage() {}
+
+func (x *NodeResources) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeResources.ProtoReflect.Descriptor instead.
+func (*NodeResources) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *NodeResources) GetWallTimeMs() int64 {
+	if x != nil {
+		return x.WallTimeMs
+	}
+	return 0
+}
+
+func (x *NodeResources) GetClockOffsetMs() int64 {
+	if x != nil {
+		return x.ClockOffsetMs
+	}
+	return 0
+}
+
+func (x *NodeResources) GetClockErrorMs() int64 {
+	if x != nil {
+		return x.ClockErrorMs
+	}
+	return 0
+}
+
+func (x *NodeResources) GetSyncUs() int64 {
+	if x != nil {
+		return x.SyncUs
+	}
+	return 0
+}
+
+func (x *NodeResources) GetDiskFreeBytes() uint64 {
+	if x != nil {
+		return x.DiskFreeBytes
+	}
+	return 0
+}
+
+func (x *NodeResources) GetDiskFull() bool {
+	if x != nil {
+		return x.DiskFull
+	}
+	return false
+}
+
+func (x *NodeResources) GetDiskStalled() bool {
+	if x != nil {
+		return x.DiskStalled
+	}
+	return false
+}
+
+func (x *NodeResources) GetMachineMemoryBytes() uint64 {
+	if x != nil {
+		return x.MachineMemoryBytes
+	}
+	return 0
+}
+
+func (x *NodeResources) GetOpenFilesLimit() uint32 {
+	if x != nil {
+		return x.OpenFilesLimit
+	}
+	return 0
+}
+
+func (x *NodeResources) GetOpenFilesWanted() uint32 {
+	if x != nil {
+		return x.OpenFilesWanted
+	}
+	return 0
+}
+
+func (x *NodeResources) GetConnections() uint32 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *NodeResources) GetConnectionsMax() uint32 {
+	if x != nil {
+		return x.ConnectionsMax
+	}
+	return 0
+}
+
 type ReplicaStatus struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Shard   uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -1878,7 +2215,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2227,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[25]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2240,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReplicaStatus) GetShard() uint32 {
@@ -2020,7 +2357,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2369,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[26]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2382,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -2141,14 +2478,16 @@ type StatusResponse struct {
 	Replicas  uint32     `protobuf:"varint,72,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Balancing *Balancing `protobuf:"bytes,73,opt,name=balancing,proto3" json:"balancing,omitempty"`
 	// The unfinished jobs. Their progress is missing if the meta leader was not reached.
-	Jobs          []*Job `protobuf:"bytes,74,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs []*Job `protobuf:"bytes,74,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// Set while the cluster holds only a part of a backup.
+	Restore       *UnfinishedRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2499,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[27]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2512,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -2253,6 +2592,13 @@ func (x *StatusResponse) GetJobs() []*Job {
 	return nil
 }
 
+func (x *StatusResponse) GetRestore() *UnfinishedRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
 type MapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Epoch the caller has; 0: none.
@@ -2263,7 +2609,7 @@ type MapRequest struct {
 
 func (x *MapRequest) Reset() {
 	*x = MapRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2621,7 @@ func (x *MapRequest) String() string {
 func (*MapRequest) ProtoMessage() {}
 
 func (x *MapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[28]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2634,7 @@ func (x *MapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRequest.ProtoReflect.Descriptor instead.
 func (*MapRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MapRequest) GetKnownEpoch() uint64 {
@@ -2309,7 +2655,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2667,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[29]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2680,7 @@ func (x *SlotRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotRange.ProtoReflect.Descriptor instead.
 func (*SlotRange) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SlotRange) GetFrom() uint32 {
@@ -2362,7 +2708,7 @@ type MapReplica struct {
 
 func (x *MapReplica) Reset() {
 	*x = MapReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2374,7 +2720,7 @@ func (x *MapReplica) String() string {
 func (*MapReplica) ProtoMessage() {}
 
 func (x *MapReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[30]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2387,7 +2733,7 @@ func (x *MapReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapReplica.ProtoReflect.Descriptor instead.
 func (*MapReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MapReplica) GetId() uint64 {
@@ -2429,7 +2775,7 @@ type MapShard struct {
 
 func (x *MapShard) Reset() {
 	*x = MapShard{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2787,7 @@ func (x *MapShard) String() string {
 func (*MapShard) ProtoMessage() {}
 
 func (x *MapShard) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[31]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2800,7 @@ func (x *MapShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapShard.ProtoReflect.Descriptor instead.
 func (*MapShard) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MapShard) GetId() uint32 {
@@ -2519,7 +2865,7 @@ type MapNode struct {
 
 func (x *MapNode) Reset() {
 	*x = MapNode{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2877,7 @@ func (x *MapNode) String() string {
 func (*MapNode) ProtoMessage() {}
 
 func (x *MapNode) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[32]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2890,7 @@ func (x *MapNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapNode.ProtoReflect.Descriptor instead.
 func (*MapNode) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MapNode) GetId() string {
@@ -2594,7 +2940,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2952,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[33]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2619,7 +2965,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Map) GetFormat() uint32 {
@@ -2663,7 +3009,7 @@ type LeaderHint struct {
 
 func (x *LeaderHint) Reset() {
 	*x = LeaderHint{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +3021,7 @@ func (x *LeaderHint) String() string {
 func (*LeaderHint) ProtoMessage() {}
 
 func (x *LeaderHint) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[34]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +3034,7 @@ func (x *LeaderHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderHint.ProtoReflect.Descriptor instead.
 func (*LeaderHint) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LeaderHint) GetShard() uint32 {
@@ -2729,7 +3075,7 @@ type MapResponse struct {
 
 func (x *MapResponse) Reset() {
 	*x = MapResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +3087,7 @@ func (x *MapResponse) String() string {
 func (*MapResponse) ProtoMessage() {}
 
 func (x *MapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[35]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +3100,7 @@ func (x *MapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapResponse.ProtoReflect.Descriptor instead.
 func (*MapResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MapResponse) GetClusterId() string {
@@ -2812,7 +3158,7 @@ type ReplaceRequest struct {
 
 func (x *ReplaceRequest) Reset() {
 	*x = ReplaceRequest{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +3170,7 @@ func (x *ReplaceRequest) String() string {
 func (*ReplaceRequest) ProtoMessage() {}
 
 func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[36]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +3183,7 @@ func (x *ReplaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplaceRequest) GetNode() string {
@@ -2874,7 +3220,7 @@ type ReplacedReplica struct {
 
 func (x *ReplacedReplica) Reset() {
 	*x = ReplacedReplica{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2886,7 +3232,7 @@ func (x *ReplacedReplica) String() string {
 func (*ReplacedReplica) ProtoMessage() {}
 
 func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[37]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2899,7 +3245,7 @@ func (x *ReplacedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacedReplica.ProtoReflect.Descriptor instead.
 func (*ReplacedReplica) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReplacedReplica) GetShard() uint32 {
@@ -2932,7 +3278,7 @@ type ReplaceResponse struct {
 
 func (x *ReplaceResponse) Reset() {
 	*x = ReplaceResponse{}
-	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3290,7 @@ func (x *ReplaceResponse) String() string {
 func (*ReplaceResponse) ProtoMessage() {}
 
 func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_admin_proto_msgTypes[38]
+	mi := &file_ostraka_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3303,7 @@ func (x *ReplaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_ostraka_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplaceResponse) GetReplaced() []*ReplacedReplica {
@@ -2972,7 +3318,19 @@ var File_ostraka_v1_admin_proto protoreflect.FileDescriptor
 const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ostraka/v1/admin.proto\x12\n" +
-	"ostraka.v1\x1a\x15ostraka/v1/jobs.proto\"&\n" +
+	"ostraka.v1\x1a\x15ostraka/v1/jobs.proto\"\x85\x01\n" +
+	"\x11UnfinishedRestore\x12\x14\n" +
+	"\x05floor\x18\x01 \x01(\x04R\x05floor\x12\x16\n" +
+	"\x06backup\x18\x02 \x01(\tR\x06backup\x12\x14\n" +
+	"\x05point\x18\x05 \x01(\tR\x05point\x12\x18\n" +
+	"\arequest\x18\x03 \x01(\tR\arequest\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\x04R\x04done\"\x8c\x01\n" +
+	"\x12SwapRestoreRequest\x12\x1c\n" +
+	"\tforwarded\x18\x01 \x01(\bR\tforwarded\x12%\n" +
+	"\x0eexpected_floor\x18\x02 \x01(\x04R\rexpectedFloor\x121\n" +
+	"\x04next\x18\x03 \x01(\v2\x1d.ostraka.v1.UnfinishedRestoreR\x04next\"N\n" +
+	"\x13SwapRestoreResponse\x127\n" +
+	"\arestore\x18\x01 \x01(\v2\x1d.ostraka.v1.UnfinishedRestoreR\arestore\"&\n" +
 	"\x0eQuorumsRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"r\n" +
 	"\x0fQuorumsResponse\x12,\n" +
@@ -3075,7 +3433,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\x8a\x06\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xc3\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -3095,7 +3453,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\vmemory_over\x18\f \x01(\bR\n" +
 	"memoryOver\x12(\n" +
 	"\x10format_level_max\x18\x14 \x01(\rR\x0eformatLevelMax\x12\x18\n" +
-	"\aleaving\x18\x15 \x01(\bR\aleaving\x12\x19\n" +
+	"\aleaving\x18\x15 \x01(\bR\aleaving\x127\n" +
+	"\tresources\x18P \x01(\v2\x19.ostraka.v1.NodeResourcesR\tresources\x12\x19\n" +
 	"\btls_mode\x18< \x01(\tR\atlsMode\x12%\n" +
 	"\x0elisten_address\x18= \x01(\tR\rlistenAddress\x12#\n" +
 	"\rloopback_only\x18> \x01(\bR\floopbackOnly\x128\n" +
@@ -3107,7 +3466,22 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06writes\x18\x02 \x03(\x04R\x06writes\x12'\n" +
 	"\x0fforwarded_reads\x18\x03 \x01(\x04R\x0eforwardedReads\x12)\n" +
 	"\x10forwarded_writes\x18\x04 \x01(\x04R\x0fforwardedWrites\x12\x16\n" +
-	"\x06failed\x18\x05 \x01(\x04R\x06failed\"\xdc\x02\n" +
+	"\x06failed\x18\x05 \x01(\x04R\x06failed\"\xd3\x03\n" +
+	"\rNodeResources\x12 \n" +
+	"\fwall_time_ms\x18\x01 \x01(\x03R\n" +
+	"wallTimeMs\x12&\n" +
+	"\x0fclock_offset_ms\x18\x02 \x01(\x03R\rclockOffsetMs\x12$\n" +
+	"\x0eclock_error_ms\x18\x03 \x01(\x03R\fclockErrorMs\x12\x17\n" +
+	"\async_us\x18\x04 \x01(\x03R\x06syncUs\x12&\n" +
+	"\x0fdisk_free_bytes\x18\x05 \x01(\x04R\rdiskFreeBytes\x12\x1b\n" +
+	"\tdisk_full\x18\x06 \x01(\bR\bdiskFull\x12!\n" +
+	"\fdisk_stalled\x18\a \x01(\bR\vdiskStalled\x120\n" +
+	"\x14machine_memory_bytes\x18\b \x01(\x04R\x12machineMemoryBytes\x12(\n" +
+	"\x10open_files_limit\x18\t \x01(\rR\x0eopenFilesLimit\x12*\n" +
+	"\x11open_files_wanted\x18\n" +
+	" \x01(\rR\x0fopenFilesWanted\x12 \n" +
+	"\vconnections\x18\v \x01(\rR\vconnections\x12'\n" +
+	"\x0fconnections_max\x18\f \x01(\rR\x0econnectionsMax\"\xdc\x02\n" +
 	"\rReplicaStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x12\n" +
@@ -3135,7 +3509,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\breplicas\x18\t \x03(\v2\x19.ostraka.v1.ReplicaStatusR\breplicas\x12\x14\n" +
 	"\x05alarm\x18\n" +
 	" \x01(\tR\x05alarm\x12\"\n" +
-	"\rclock_step_ms\x18\v \x01(\x03R\vclockStepMs\"\xba\x03\n" +
+	"\rclock_step_ms\x18\v \x01(\x03R\vclockStepMs\"\xf3\x03\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -3149,7 +3523,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x0eretired_shards\x18G \x03(\v2\x17.ostraka.v1.ShardStatusR\rretiredShards\x12\x1a\n" +
 	"\breplicas\x18H \x01(\rR\breplicas\x123\n" +
 	"\tbalancing\x18I \x01(\v2\x15.ostraka.v1.BalancingR\tbalancing\x12#\n" +
-	"\x04jobs\x18J \x03(\v2\x0f.ostraka.v1.JobR\x04jobs\"-\n" +
+	"\x04jobs\x18J \x03(\v2\x0f.ostraka.v1.JobR\x04jobs\x127\n" +
+	"\arestore\x18P \x01(\v2\x1d.ostraka.v1.UnfinishedRestoreR\arestore\"-\n" +
 	"\n" +
 	"MapRequest\x12\x1f\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04R\n" +
@@ -3218,7 +3593,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x06Verify\x12\x19.ostraka.v1.VerifyRequest\x1a\x1a.ostraka.v1.VerifyResponse\x12<\n" +
 	"\x05Usage\x12\x18.ostraka.v1.UsageRequest\x1a\x19.ostraka.v1.UsageResponse\x12B\n" +
 	"\aUpgrade\x12\x1a.ostraka.v1.UpgradeRequest\x1a\x1b.ostraka.v1.UpgradeResponse\x12H\n" +
-	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2\xfa\x03\n" +
+	"\tConfigure\x12\x1c.ostraka.v1.ConfigureRequest\x1a\x1d.ostraka.v1.ConfigureResponse2\xca\x04\n" +
 	"\aCluster\x12N\n" +
 	"\vDecideClock\x12\x1e.ostraka.v1.DecideClockRequest\x1a\x1f.ostraka.v1.DecideClockResponse\x12?\n" +
 	"\x06Change\x12\x19.ostraka.v1.ChangeRequest\x1a\x1a.ostraka.v1.ChangeResponse\x129\n" +
@@ -3226,7 +3601,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\tCancelJob\x12\x1c.ostraka.v1.CancelJobRequest\x1a\x1d.ostraka.v1.CancelJobResponse\x12Q\n" +
 	"\fSetBalancing\x12\x1f.ostraka.v1.SetBalancingRequest\x1a .ostraka.v1.SetBalancingResponse\x12B\n" +
 	"\aObserve\x12\x1a.ostraka.v1.ObserveRequest\x1a\x1b.ostraka.v1.ObserveResponse\x12B\n" +
-	"\aQuorums\x12\x1a.ostraka.v1.QuorumsRequest\x1a\x1b.ostraka.v1.QuorumsResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\aQuorums\x12\x1a.ostraka.v1.QuorumsRequest\x1a\x1b.ostraka.v1.QuorumsResponse\x12N\n" +
+	"\vSwapRestore\x12\x1e.ostraka.v1.SwapRestoreRequest\x1a\x1f.ostraka.v1.SwapRestoreResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_admin_proto_rawDescOnce sync.Once
@@ -3241,120 +3617,130 @@ func file_ostraka_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_ostraka_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_ostraka_v1_admin_proto_goTypes = []any{
 	(ClockDecision)(0),           // 0: ostraka.v1.ClockDecision
-	(*QuorumsRequest)(nil),       // 1: ostraka.v1.QuorumsRequest
-	(*QuorumsResponse)(nil),      // 2: ostraka.v1.QuorumsResponse
-	(*Quorum)(nil),               // 3: ostraka.v1.Quorum
-	(*QuorumVoter)(nil),          // 4: ostraka.v1.QuorumVoter
-	(*DecideClockRequest)(nil),   // 5: ostraka.v1.DecideClockRequest
-	(*DecideClockResponse)(nil),  // 6: ostraka.v1.DecideClockResponse
-	(*ConfigureRequest)(nil),     // 7: ostraka.v1.ConfigureRequest
-	(*ConfigureResponse)(nil),    // 8: ostraka.v1.ConfigureResponse
-	(*UpgradeRequest)(nil),       // 9: ostraka.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),      // 10: ostraka.v1.UpgradeResponse
-	(*UsageRequest)(nil),         // 11: ostraka.v1.UsageRequest
-	(*SlotUsage)(nil),            // 12: ostraka.v1.SlotUsage
-	(*HotKey)(nil),               // 13: ostraka.v1.HotKey
-	(*LargeKey)(nil),             // 14: ostraka.v1.LargeKey
-	(*UsageResponse)(nil),        // 15: ostraka.v1.UsageResponse
-	(*VerifyRequest)(nil),        // 16: ostraka.v1.VerifyRequest
-	(*VerifyResponse)(nil),       // 17: ostraka.v1.VerifyResponse
-	(*VerifiedReplica)(nil),      // 18: ostraka.v1.VerifiedReplica
-	(*SlotDifference)(nil),       // 19: ostraka.v1.SlotDifference
-	(*NodeSpec)(nil),             // 20: ostraka.v1.NodeSpec
-	(*BootstrapRequest)(nil),     // 21: ostraka.v1.BootstrapRequest
-	(*BootstrapResponse)(nil),    // 22: ostraka.v1.BootstrapResponse
-	(*StatusRequest)(nil),        // 23: ostraka.v1.StatusRequest
-	(*NodeStatus)(nil),           // 24: ostraka.v1.NodeStatus
-	(*RequestCounts)(nil),        // 25: ostraka.v1.RequestCounts
-	(*ReplicaStatus)(nil),        // 26: ostraka.v1.ReplicaStatus
-	(*ShardStatus)(nil),          // 27: ostraka.v1.ShardStatus
-	(*StatusResponse)(nil),       // 28: ostraka.v1.StatusResponse
-	(*MapRequest)(nil),           // 29: ostraka.v1.MapRequest
-	(*SlotRange)(nil),            // 30: ostraka.v1.SlotRange
-	(*MapReplica)(nil),           // 31: ostraka.v1.MapReplica
-	(*MapShard)(nil),             // 32: ostraka.v1.MapShard
-	(*MapNode)(nil),              // 33: ostraka.v1.MapNode
-	(*Map)(nil),                  // 34: ostraka.v1.Map
-	(*LeaderHint)(nil),           // 35: ostraka.v1.LeaderHint
-	(*MapResponse)(nil),          // 36: ostraka.v1.MapResponse
-	(*ReplaceRequest)(nil),       // 37: ostraka.v1.ReplaceRequest
-	(*ReplacedReplica)(nil),      // 38: ostraka.v1.ReplacedReplica
-	(*ReplaceResponse)(nil),      // 39: ostraka.v1.ReplaceResponse
-	(*Balancing)(nil),            // 40: ostraka.v1.Balancing
-	(*Job)(nil),                  // 41: ostraka.v1.Job
-	(*ChangeRequest)(nil),        // 42: ostraka.v1.ChangeRequest
-	(*JobsRequest)(nil),          // 43: ostraka.v1.JobsRequest
-	(*CancelJobRequest)(nil),     // 44: ostraka.v1.CancelJobRequest
-	(*SetBalancingRequest)(nil),  // 45: ostraka.v1.SetBalancingRequest
-	(*ObserveRequest)(nil),       // 46: ostraka.v1.ObserveRequest
-	(*ChangeResponse)(nil),       // 47: ostraka.v1.ChangeResponse
-	(*JobsResponse)(nil),         // 48: ostraka.v1.JobsResponse
-	(*CancelJobResponse)(nil),    // 49: ostraka.v1.CancelJobResponse
-	(*SetBalancingResponse)(nil), // 50: ostraka.v1.SetBalancingResponse
-	(*ObserveResponse)(nil),      // 51: ostraka.v1.ObserveResponse
+	(*UnfinishedRestore)(nil),    // 1: ostraka.v1.UnfinishedRestore
+	(*SwapRestoreRequest)(nil),   // 2: ostraka.v1.SwapRestoreRequest
+	(*SwapRestoreResponse)(nil),  // 3: ostraka.v1.SwapRestoreResponse
+	(*QuorumsRequest)(nil),       // 4: ostraka.v1.QuorumsRequest
+	(*QuorumsResponse)(nil),      // 5: ostraka.v1.QuorumsResponse
+	(*Quorum)(nil),               // 6: ostraka.v1.Quorum
+	(*QuorumVoter)(nil),          // 7: ostraka.v1.QuorumVoter
+	(*DecideClockRequest)(nil),   // 8: ostraka.v1.DecideClockRequest
+	(*DecideClockResponse)(nil),  // 9: ostraka.v1.DecideClockResponse
+	(*ConfigureRequest)(nil),     // 10: ostraka.v1.ConfigureRequest
+	(*ConfigureResponse)(nil),    // 11: ostraka.v1.ConfigureResponse
+	(*UpgradeRequest)(nil),       // 12: ostraka.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),      // 13: ostraka.v1.UpgradeResponse
+	(*UsageRequest)(nil),         // 14: ostraka.v1.UsageRequest
+	(*SlotUsage)(nil),            // 15: ostraka.v1.SlotUsage
+	(*HotKey)(nil),               // 16: ostraka.v1.HotKey
+	(*LargeKey)(nil),             // 17: ostraka.v1.LargeKey
+	(*UsageResponse)(nil),        // 18: ostraka.v1.UsageResponse
+	(*VerifyRequest)(nil),        // 19: ostraka.v1.VerifyRequest
+	(*VerifyResponse)(nil),       // 20: ostraka.v1.VerifyResponse
+	(*VerifiedReplica)(nil),      // 21: ostraka.v1.VerifiedReplica
+	(*SlotDifference)(nil),       // 22: ostraka.v1.SlotDifference
+	(*NodeSpec)(nil),             // 23: ostraka.v1.NodeSpec
+	(*BootstrapRequest)(nil),     // 24: ostraka.v1.BootstrapRequest
+	(*BootstrapResponse)(nil),    // 25: ostraka.v1.BootstrapResponse
+	(*StatusRequest)(nil),        // 26: ostraka.v1.StatusRequest
+	(*NodeStatus)(nil),           // 27: ostraka.v1.NodeStatus
+	(*RequestCounts)(nil),        // 28: ostraka.v1.RequestCounts
+	(*NodeResources)(nil),        // 29: ostraka.v1.NodeResources
+	(*ReplicaStatus)(nil),        // 30: ostraka.v1.ReplicaStatus
+	(*ShardStatus)(nil),          // 31: ostraka.v1.ShardStatus
+	(*StatusResponse)(nil),       // 32: ostraka.v1.StatusResponse
+	(*MapRequest)(nil),           // 33: ostraka.v1.MapRequest
+	(*SlotRange)(nil),            // 34: ostraka.v1.SlotRange
+	(*MapReplica)(nil),           // 35: ostraka.v1.MapReplica
+	(*MapShard)(nil),             // 36: ostraka.v1.MapShard
+	(*MapNode)(nil),              // 37: ostraka.v1.MapNode
+	(*Map)(nil),                  // 38: ostraka.v1.Map
+	(*LeaderHint)(nil),           // 39: ostraka.v1.LeaderHint
+	(*MapResponse)(nil),          // 40: ostraka.v1.MapResponse
+	(*ReplaceRequest)(nil),       // 41: ostraka.v1.ReplaceRequest
+	(*ReplacedReplica)(nil),      // 42: ostraka.v1.ReplacedReplica
+	(*ReplaceResponse)(nil),      // 43: ostraka.v1.ReplaceResponse
+	(*Balancing)(nil),            // 44: ostraka.v1.Balancing
+	(*Job)(nil),                  // 45: ostraka.v1.Job
+	(*ChangeRequest)(nil),        // 46: ostraka.v1.ChangeRequest
+	(*JobsRequest)(nil),          // 47: ostraka.v1.JobsRequest
+	(*CancelJobRequest)(nil),     // 48: ostraka.v1.CancelJobRequest
+	(*SetBalancingRequest)(nil),  // 49: ostraka.v1.SetBalancingRequest
+	(*ObserveRequest)(nil),       // 50: ostraka.v1.ObserveRequest
+	(*ChangeResponse)(nil),       // 51: ostraka.v1.ChangeResponse
+	(*JobsResponse)(nil),         // 52: ostraka.v1.JobsResponse
+	(*CancelJobResponse)(nil),    // 53: ostraka.v1.CancelJobResponse
+	(*SetBalancingResponse)(nil), // 54: ostraka.v1.SetBalancingResponse
+	(*ObserveResponse)(nil),      // 55: ostraka.v1.ObserveResponse
 }
 var file_ostraka_v1_admin_proto_depIdxs = []int32{
-	3,  // 0: ostraka.v1.QuorumsResponse.quorums:type_name -> ostraka.v1.Quorum
-	4,  // 1: ostraka.v1.Quorum.voters:type_name -> ostraka.v1.QuorumVoter
-	0,  // 2: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
-	12, // 3: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
-	13, // 4: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
-	14, // 5: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
-	18, // 6: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
-	19, // 7: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
-	20, // 8: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
-	25, // 9: ostraka.v1.NodeStatus.requests:type_name -> ostraka.v1.RequestCounts
-	26, // 10: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
-	24, // 11: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
-	27, // 12: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
-	27, // 13: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
-	40, // 14: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
-	41, // 15: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
-	30, // 16: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
-	31, // 17: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
-	33, // 18: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
-	32, // 19: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
-	34, // 20: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
-	35, // 21: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
-	38, // 22: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
-	21, // 23: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
-	23, // 24: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
-	29, // 25: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
-	37, // 26: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
-	16, // 27: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
-	11, // 28: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
-	9,  // 29: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
-	7,  // 30: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
-	5,  // 31: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
-	42, // 32: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
-	43, // 33: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
-	44, // 34: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
-	45, // 35: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
-	46, // 36: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
-	1,  // 37: ostraka.v1.Cluster.Quorums:input_type -> ostraka.v1.QuorumsRequest
-	22, // 38: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
-	28, // 39: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
-	36, // 40: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
-	39, // 41: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
-	17, // 42: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
-	15, // 43: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
-	10, // 44: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
-	8,  // 45: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
-	6,  // 46: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
-	47, // 47: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
-	48, // 48: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
-	49, // 49: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
-	50, // 50: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
-	51, // 51: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
-	2,  // 52: ostraka.v1.Cluster.Quorums:output_type -> ostraka.v1.QuorumsResponse
-	38, // [38:53] is the sub-list for method output_type
-	23, // [23:38] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	1,  // 0: ostraka.v1.SwapRestoreRequest.next:type_name -> ostraka.v1.UnfinishedRestore
+	1,  // 1: ostraka.v1.SwapRestoreResponse.restore:type_name -> ostraka.v1.UnfinishedRestore
+	6,  // 2: ostraka.v1.QuorumsResponse.quorums:type_name -> ostraka.v1.Quorum
+	7,  // 3: ostraka.v1.Quorum.voters:type_name -> ostraka.v1.QuorumVoter
+	0,  // 4: ostraka.v1.DecideClockRequest.decision:type_name -> ostraka.v1.ClockDecision
+	15, // 5: ostraka.v1.UsageResponse.slots:type_name -> ostraka.v1.SlotUsage
+	16, // 6: ostraka.v1.UsageResponse.hottest:type_name -> ostraka.v1.HotKey
+	17, // 7: ostraka.v1.UsageResponse.largest:type_name -> ostraka.v1.LargeKey
+	21, // 8: ostraka.v1.VerifyResponse.replicas:type_name -> ostraka.v1.VerifiedReplica
+	22, // 9: ostraka.v1.VerifyResponse.differences:type_name -> ostraka.v1.SlotDifference
+	23, // 10: ostraka.v1.BootstrapRequest.nodes:type_name -> ostraka.v1.NodeSpec
+	28, // 11: ostraka.v1.NodeStatus.requests:type_name -> ostraka.v1.RequestCounts
+	29, // 12: ostraka.v1.NodeStatus.resources:type_name -> ostraka.v1.NodeResources
+	30, // 13: ostraka.v1.ShardStatus.replicas:type_name -> ostraka.v1.ReplicaStatus
+	27, // 14: ostraka.v1.StatusResponse.nodes:type_name -> ostraka.v1.NodeStatus
+	31, // 15: ostraka.v1.StatusResponse.shards:type_name -> ostraka.v1.ShardStatus
+	31, // 16: ostraka.v1.StatusResponse.retired_shards:type_name -> ostraka.v1.ShardStatus
+	44, // 17: ostraka.v1.StatusResponse.balancing:type_name -> ostraka.v1.Balancing
+	45, // 18: ostraka.v1.StatusResponse.jobs:type_name -> ostraka.v1.Job
+	1,  // 19: ostraka.v1.StatusResponse.restore:type_name -> ostraka.v1.UnfinishedRestore
+	34, // 20: ostraka.v1.MapShard.ranges:type_name -> ostraka.v1.SlotRange
+	35, // 21: ostraka.v1.MapShard.replicas:type_name -> ostraka.v1.MapReplica
+	37, // 22: ostraka.v1.Map.nodes:type_name -> ostraka.v1.MapNode
+	36, // 23: ostraka.v1.Map.shards:type_name -> ostraka.v1.MapShard
+	38, // 24: ostraka.v1.MapResponse.map:type_name -> ostraka.v1.Map
+	39, // 25: ostraka.v1.MapResponse.leaders:type_name -> ostraka.v1.LeaderHint
+	42, // 26: ostraka.v1.ReplaceResponse.replaced:type_name -> ostraka.v1.ReplacedReplica
+	24, // 27: ostraka.v1.Admin.Bootstrap:input_type -> ostraka.v1.BootstrapRequest
+	26, // 28: ostraka.v1.Admin.Status:input_type -> ostraka.v1.StatusRequest
+	33, // 29: ostraka.v1.Admin.Map:input_type -> ostraka.v1.MapRequest
+	41, // 30: ostraka.v1.Admin.Replace:input_type -> ostraka.v1.ReplaceRequest
+	19, // 31: ostraka.v1.Admin.Verify:input_type -> ostraka.v1.VerifyRequest
+	14, // 32: ostraka.v1.Admin.Usage:input_type -> ostraka.v1.UsageRequest
+	12, // 33: ostraka.v1.Admin.Upgrade:input_type -> ostraka.v1.UpgradeRequest
+	10, // 34: ostraka.v1.Admin.Configure:input_type -> ostraka.v1.ConfigureRequest
+	8,  // 35: ostraka.v1.Cluster.DecideClock:input_type -> ostraka.v1.DecideClockRequest
+	46, // 36: ostraka.v1.Cluster.Change:input_type -> ostraka.v1.ChangeRequest
+	47, // 37: ostraka.v1.Cluster.Jobs:input_type -> ostraka.v1.JobsRequest
+	48, // 38: ostraka.v1.Cluster.CancelJob:input_type -> ostraka.v1.CancelJobRequest
+	49, // 39: ostraka.v1.Cluster.SetBalancing:input_type -> ostraka.v1.SetBalancingRequest
+	50, // 40: ostraka.v1.Cluster.Observe:input_type -> ostraka.v1.ObserveRequest
+	4,  // 41: ostraka.v1.Cluster.Quorums:input_type -> ostraka.v1.QuorumsRequest
+	2,  // 42: ostraka.v1.Cluster.SwapRestore:input_type -> ostraka.v1.SwapRestoreRequest
+	25, // 43: ostraka.v1.Admin.Bootstrap:output_type -> ostraka.v1.BootstrapResponse
+	32, // 44: ostraka.v1.Admin.Status:output_type -> ostraka.v1.StatusResponse
+	40, // 45: ostraka.v1.Admin.Map:output_type -> ostraka.v1.MapResponse
+	43, // 46: ostraka.v1.Admin.Replace:output_type -> ostraka.v1.ReplaceResponse
+	20, // 47: ostraka.v1.Admin.Verify:output_type -> ostraka.v1.VerifyResponse
+	18, // 48: ostraka.v1.Admin.Usage:output_type -> ostraka.v1.UsageResponse
+	13, // 49: ostraka.v1.Admin.Upgrade:output_type -> ostraka.v1.UpgradeResponse
+	11, // 50: ostraka.v1.Admin.Configure:output_type -> ostraka.v1.ConfigureResponse
+	9,  // 51: ostraka.v1.Cluster.DecideClock:output_type -> ostraka.v1.DecideClockResponse
+	51, // 52: ostraka.v1.Cluster.Change:output_type -> ostraka.v1.ChangeResponse
+	52, // 53: ostraka.v1.Cluster.Jobs:output_type -> ostraka.v1.JobsResponse
+	53, // 54: ostraka.v1.Cluster.CancelJob:output_type -> ostraka.v1.CancelJobResponse
+	54, // 55: ostraka.v1.Cluster.SetBalancing:output_type -> ostraka.v1.SetBalancingResponse
+	55, // 56: ostraka.v1.Cluster.Observe:output_type -> ostraka.v1.ObserveResponse
+	5,  // 57: ostraka.v1.Cluster.Quorums:output_type -> ostraka.v1.QuorumsResponse
+	3,  // 58: ostraka.v1.Cluster.SwapRestore:output_type -> ostraka.v1.SwapRestoreResponse
+	43, // [43:59] is the sub-list for method output_type
+	27, // [27:43] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_admin_proto_init() }
@@ -3363,14 +3749,14 @@ func file_ostraka_v1_admin_proto_init() {
 		return
 	}
 	file_ostraka_v1_jobs_proto_init()
-	file_ostraka_v1_admin_proto_msgTypes[36].OneofWrappers = []any{}
+	file_ostraka_v1_admin_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_admin_proto_rawDesc), len(file_ostraka_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -420,6 +420,7 @@ const (
 	Cluster_SetBalancing_FullMethodName = "/ostraka.v1.Cluster/SetBalancing"
 	Cluster_Observe_FullMethodName      = "/ostraka.v1.Cluster/Observe"
 	Cluster_Quorums_FullMethodName      = "/ostraka.v1.Cluster/Quorums"
+	Cluster_SwapRestore_FullMethodName  = "/ostraka.v1.Cluster/SwapRestore"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -445,6 +446,9 @@ type ClusterClient interface {
 	// Quorums lists the voters of every group as its leader sees them, which tells whether a node can be stopped. It needs
 	// format level 4.
 	Quorums(ctx context.Context, in *QuorumsRequest, opts ...grpc.CallOption) (*QuorumsResponse, error)
+	// SwapRestore is a compare-and-set of the record of an unfinished restore. An empty request only reads it. It needs
+	// format level 4.
+	SwapRestore(ctx context.Context, in *SwapRestoreRequest, opts ...grpc.CallOption) (*SwapRestoreResponse, error)
 }
 
 type clusterClient struct {
@@ -525,6 +529,16 @@ func (c *clusterClient) Quorums(ctx context.Context, in *QuorumsRequest, opts ..
 	return out, nil
 }
 
+func (c *clusterClient) SwapRestore(ctx context.Context, in *SwapRestoreRequest, opts ...grpc.CallOption) (*SwapRestoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SwapRestoreResponse)
+	err := c.cc.Invoke(ctx, Cluster_SwapRestore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -548,6 +562,9 @@ type ClusterServer interface {
 	// Quorums lists the voters of every group as its leader sees them, which tells whether a node can be stopped. It needs
 	// format level 4.
 	Quorums(context.Context, *QuorumsRequest) (*QuorumsResponse, error)
+	// SwapRestore is a compare-and-set of the record of an unfinished restore. An empty request only reads it. It needs
+	// format level 4.
+	SwapRestore(context.Context, *SwapRestoreRequest) (*SwapRestoreResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -578,6 +595,9 @@ func (UnimplementedClusterServer) Observe(context.Context, *ObserveRequest) (*Ob
 }
 func (UnimplementedClusterServer) Quorums(context.Context, *QuorumsRequest) (*QuorumsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Quorums not implemented")
+}
+func (UnimplementedClusterServer) SwapRestore(context.Context, *SwapRestoreRequest) (*SwapRestoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SwapRestore not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -726,6 +746,24 @@ func _Cluster_Quorums_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_SwapRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SwapRestoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SwapRestore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SwapRestore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SwapRestore(ctx, req.(*SwapRestoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -760,6 +798,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Quorums",
 			Handler:    _Cluster_Quorums_Handler,
+		},
+		{
+			MethodName: "SwapRestore",
+			Handler:    _Cluster_SwapRestore_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

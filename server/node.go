@@ -189,7 +189,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	ostrakapb.RegisterBackupServer(s, kv.Backup())
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
 		DescribeTLS: n.describeTLS}
-	settings.Requests = kv.RequestCounts
+	settings.Requests, settings.Resources = kv.RequestCounts, n.resources
 	adminService := admin.New(n.control, operations{n.control, n.jobs}, settings)
 	adminService.Register(s)
 	ostrakapb.RegisterAuthServer(s, n.newUsersService(adminService))

@@ -72,6 +72,7 @@ var rules = map[string]rule{
 	pb.Cluster_Change_FullMethodName:       forAdmin,
 	pb.Cluster_CancelJob_FullMethodName:    forAdmin,
 	pb.Cluster_SetBalancing_FullMethodName: forAdmin,
+	pb.Cluster_SwapRestore_FullMethodName:  forAdmin,
 	pb.Cluster_Observe_FullMethodName:      forNodes,
 
 	pb.Auth_WhoAmI_FullMethodName:            forUsers,

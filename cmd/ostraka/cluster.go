@@ -248,6 +248,10 @@ func (a *app) printStatus(s *client.Status) error {
 			fmt.Fprintf(t, "\nALARM: shard %d: %s\n", sh.ID, sh.Alarm)
 		}
 	}
+	if s.Restore.Floor != 0 {
+		fmt.Fprintf(t, "\nWARNING: the restore of backup %s has not finished: keys are missing\n",
+			printable([]byte(s.Restore.Backup)))
+	}
 	printClockSteps(t, s.Shards)
 	return t.Flush()
 }

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"math/bits"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -17,6 +18,9 @@ type stats struct {
 	writes, bytes, frames atomic.Uint64
 	syncs                 [syncTimes]atomic.Uint64 // by how long they took
 	syncNanos             atomic.Uint64
+	// recent is a ring of the latest syncs' durations, of which there were recentCount.
+	recent      [16]atomic.Int64
+	recentCount atomic.Uint64
 	// moved counts frames, purged and recycled count segments.
 	moved, purged, recycled atomic.Uint64
 }
@@ -31,6 +35,17 @@ func (s *stats) synced(took time.Duration) {
 	bound := bits.Len64(uint64(max(took, 1)-1) / uint64(SyncTimeMin))
 	s.syncs[min(bound, syncTimes-1)].Add(1)
 	s.syncNanos.Add(uint64(took))
+	s.recent[s.recentCount.Add(1)%uint64(len(s.recent))].Store(int64(took))
+}
+
+// recentMedian counts syncs that have not happened yet as instant, so that a few slow ones at the start don't decide.
+func (s *stats) recentMedian() time.Duration {
+	var took [len(s.recent)]int64
+	for i := range took {
+		took[i] = s.recent[i].Load()
+	}
+	slices.Sort(took[:])
+	return time.Duration(took[len(took)/2])
 }
 
 // Stats tells what a log has done since it was opened, and what it holds.
@@ -39,6 +54,8 @@ type Stats struct {
 	Writes, Bytes, Frames, Syncs uint64
 	// Syncing is the time spent in syncs.
 	Syncing time.Duration
+	// RecentSync is the median duration of the latest 16 syncs.
+	RecentSync time.Duration
 	// SyncTimes counts syncs by the time they took: up to SyncTimeMin, up to twice that, and so on; the last are those over all bounds.
 	SyncTimes [syncTimes]uint64
 	// Moved is how many frames were copied to the end of the log so that their segment can go, Purged how many segments
@@ -64,7 +81,7 @@ func (l *Log) Stats() Stats {
 	defer l.mu.Unlock()
 	st := Stats{Writes: l.stats.writes.Load(), Bytes: l.stats.bytes.Load(), Frames: l.stats.frames.Load(),
 		Syncing: time.Duration(l.stats.syncNanos.Load()), Segments: len(l.segments), Pending: l.pending, Replicas: len(l.replicas),
-		Short: l.Short(), Stalled: l.Stalled()}
+		Short: l.Short(), Stalled: l.Stalled(), RecentSync: l.stats.recentMedian()}
 	for i := range l.stats.syncs {
 		st.SyncTimes[i] = l.stats.syncs[i].Load()
 		st.Syncs += st.SyncTimes[i]

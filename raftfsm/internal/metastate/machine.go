@@ -45,6 +45,8 @@ type ClusterState struct {
 	NextShard shard.ID
 	// Auth holds the users and roles.
 	Auth Auth
+	// Restore is the restore from a backup that has not finished.
+	Restore Restore
 }
 
 // FormatLevel is the highest level this build reads and writes.
@@ -54,7 +56,7 @@ type ClusterState struct {
 //	3  batches, leases and eviction: shard entries and snapshots in format 3, KindRaise and KindEviction
 //	4  shard time follows the wall clock: clock entries and shard snapshots in format 4
 //	   the cluster can change: move entries, KindUpdate
-//	   users and roles
+//	   users and roles; restores
 const FormatLevel = 4
 
 // The first levels with sessions, atomic batches, leases and eviction.
@@ -140,13 +142,15 @@ type stateRecord struct {
 	Retired     []Retirement    `msgpack:"d,omitempty"`
 	NextShard   shard.ID        `msgpack:"h,omitempty"`
 	Auth        Auth            `msgpack:"u,omitempty"`
+	Restore     Restore         `msgpack:"t,omitempty"`
 }
 
 func recordOf(s *ClusterState, index uint64) *stateRecord {
 	return &stateRecord{Format: metaFormat, Index: index, ClusterID: s.ClusterID, FormatLevel: s.FormatLevel,
 		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica,
 		Eviction: s.Eviction, Moves: s.Moves, Removed: s.Removed,
-		Settings: s.Settings, Jobs: s.Jobs, Retired: s.Retired, NextShard: s.NextShard, Auth: s.Auth}
+		Settings: s.Settings, Jobs: s.Jobs, Retired: s.Retired, NextShard: s.NextShard, Auth: s.Auth,
+		Restore: s.Restore}
 }
 
 func (r *stateRecord) state() (*ClusterState, error) {
@@ -165,7 +169,8 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	}
 	s := &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta,
 		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves, Removed: r.Removed,
-		Settings: r.Settings, Jobs: r.Jobs, Retired: r.Retired, NextShard: r.NextShard, Auth: r.Auth}
+		Settings: r.Settings, Jobs: r.Jobs, Retired: r.Retired, NextShard: r.NextShard, Auth: r.Auth,
+		Restore: r.Restore}
 	if err := errors.Join(s.checkMoves(), s.checkJobs(), s.Auth.check()); err != nil {
 		return nil, err
 	}

@@ -53,6 +53,7 @@ type Operations interface {
 	CancelJob(context.Context, *ostrakapb.CancelJobRequest) (*ostrakapb.CancelJobResponse, error)
 	SetBalancing(context.Context, *ostrakapb.SetBalancingRequest) (*ostrakapb.SetBalancingResponse, error)
 	Observe(context.Context, *ostrakapb.ObserveRequest) (*ostrakapb.ObserveResponse, error)
+	SwapRestore(context.Context, *ostrakapb.SwapRestoreRequest) (*ostrakapb.SwapRestoreResponse, error)
 	AddToStatus(context.Context, *raftfsm.ClusterState, *ostrakapb.StatusResponse)
 }
 
@@ -63,6 +64,8 @@ type Settings struct {
 
 	Build, Sync string
 	Limits      store.Limits
+	// Resources describes the node's machine. It may be nil.
+	Resources func() *ostrakapb.NodeResources
 	// Requests returns the node's counts of requests. It may be nil.
 	Requests func() *ostrakapb.RequestCounts
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -47,9 +48,16 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 	if state != nil {
 		m = state.Map
 	}
-	parts := control.AskEach(ctx, s.node, m, func() *ostrakapb.StatusResponse { return s.local(m) },
+	own := s.local(m)
+	wall, began := own.GetNodes()[0].GetResources().GetWallTimeMs(), time.Now()
+	parts := control.AskEach(ctx, s.node, m, func() *ostrakapb.StatusResponse { return own },
 		func(ctx context.Context, conn *grpc.ClientConn, node shard.NodeID) (*ostrakapb.StatusResponse, error) {
-			return control.LocalStatus(ctx, conn, node, s.node.ClusterID())
+			sent := time.Now()
+			part, err := control.LocalStatus(ctx, conn, node, s.node.ClusterID())
+			if err == nil {
+				compareClock(part.GetNodes()[0].GetResources(), wall+sent.Sub(began).Milliseconds(), time.Since(sent))
+			}
+			return part, err
 		})
 	answer := &ostrakapb.StatusResponse{ClusterId: s.node.ClusterID(), Epoch: uint64(m.Epoch()),
 		FormatLevel: s.node.FormatLevel(), MetaLeader: string(s.node.MetaLeader()),
@@ -91,6 +99,14 @@ func (s *Service) Status(ctx context.Context, r *ostrakapb.StatusRequest) (*ostr
 	return answer, nil
 }
 
+// compareClock sets the offset of another node's clock, which was read during a call that began at sentMs.
+func compareClock(r *ostrakapb.NodeResources, sentMs int64, took time.Duration) {
+	if r != nil {
+		half := took.Milliseconds() / 2
+		r.ClockOffsetMs, r.ClockErrorMs = r.GetWallTimeMs()-sentMs-half, half+1
+	}
+}
+
 // local is this node's part. m is nil while the node is blank or starting.
 func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	self := s.node.NodeID()
@@ -116,6 +132,9 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 		node.State = stateAdopting
 	case m == nil: // it reads its log
 		node.State = stateStarting
+	}
+	if s.settings.Resources != nil {
+		defer func() { node.Resources = s.settings.Resources() }() // last, since it reads the clock
 	}
 	if m == nil {
 		return answer

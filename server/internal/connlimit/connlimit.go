@@ -62,6 +62,13 @@ func NewListener(inner net.Listener, limits Limits, hooks Hooks) *Listener {
 	return &Listener{Listener: inner, limits: limits, hooks: hooks}
 }
 
+// Clients counts the connections of clients.
+func (l *Listener) Clients() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.clients
+}
+
 // SetLimits changes the limits. Clients that were admitted stay.
 func (l *Listener) SetLimits(limits Limits) {
 	l.mu.Lock()
