@@ -29,7 +29,8 @@ the profile in ~/.aws/credentials.`,
 		Args: noSuchCommand,
 		RunE: help,
 	}
-	cmd.AddCommand(a.backupCreateCommand(), a.backupFollowCommand(), a.backupListCommand(), a.backupVerifyCommand())
+	cmd.AddCommand(a.backupCreateCommand(), a.backupFollowCommand(), a.backupListCommand(), a.backupVerifyCommand(),
+		a.backupRestoreCommand())
 	return cmd
 }
 
@@ -79,20 +80,7 @@ func (a *app) withSource(ctx context.Context, f *sourceFlags, location string,
 	if err != nil {
 		return err
 	}
-	c, err := client.New(ctx, f.endpoints, f.connection.options()...)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	if err := a.pinned.check(f.connection, c.ClusterID()); err != nil {
-		return err
-	}
-	admin, err := client.NewAdmin(f.endpoints, f.connection.options()...)
-	if err != nil {
-		return err
-	}
-	defer admin.Close()
-	switch err := run(backup.Cluster{Client: c, Admin: admin}, target); {
+	switch err := a.withBackupCluster(ctx, f.connection, func(c backup.Cluster) error { return run(c, target) }); {
 	case errors.Is(err, client.ErrCompacted):
 		return hintedError{err, "the backup could not keep up with the writes: raise the nodes' --watch-history-bytes"}
 	case errors.Is(err, client.ErrUnsupported):
@@ -100,6 +88,23 @@ func (a *app) withSource(ctx context.Context, f *sourceFlags, location string,
 	default:
 		return err
 	}
+}
+
+func (a *app) withBackupCluster(ctx context.Context, conn connection, run func(backup.Cluster) error) error {
+	c, err := client.New(ctx, conn.endpoints, conn.options()...)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := a.pinned.check(conn, c.ClusterID()); err != nil {
+		return err
+	}
+	admin, err := client.NewAdmin(conn.endpoints, conn.options()...)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	return run(backup.Cluster{Client: c, Admin: admin})
 }
 
 func (a *app) backupCreateCommand() *cobra.Command {
