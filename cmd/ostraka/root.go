@@ -108,7 +108,7 @@ or 2GB.`,
 		}
 	}
 	add(groupCluster, a.serverCommand(), a.devCommand(), a.clusterCommand(), a.pingCommand(), a.hotkeysCommand(),
-		a.backupCommand(), a.recoverCommand())
+		a.doctorCommand(), a.backupCommand(), a.recoverCommand())
 	add(groupData, a.operationCommands()...)
 	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),

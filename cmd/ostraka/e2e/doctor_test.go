@@ -1,0 +1,54 @@
+package e2e
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ostraka-db/ostraka/bench/cluster"
+)
+
+func TestDoctor(t *testing.T) {
+	notWithRace(t)
+	t.Parallel()
+	// wantFindings waits until doctor reports exactly these, except for what depends on the machine of the test.
+	wantFindings := func(c *cluster.Cluster, want ...string) {
+		t.Helper()
+		eventually(t, "doctor finds "+strings.Join(want, ", "), func() bool {
+			status, stdout, stderr := ostraka(t, "", withEndpoints(c, []string{"doctor", "--json", "--timeout", "3s"})...)
+			var report struct {
+				Healthy  bool
+				Findings []struct{ Check, Node string }
+			}
+			if err := json.Unmarshal([]byte(stdout), &report); err != nil || report.Healthy != (status == 0) ||
+				report.Healthy != (len(report.Findings) == 0) {
+				t.Fatalf("exit status %d, %v:\n%s%s", status, err, stdout, stderr)
+			}
+			var got []string
+			for _, f := range report.Findings {
+				name := strings.TrimSpace(f.Check + " " + f.Node)
+				if slices.Contains(want, name) || !slices.Contains([]string{"disk_slow", "open_files"}, f.Check) {
+					got = append(got, name)
+				}
+			}
+			t.Log(got)
+			return slices.Equal(got, want)
+		})
+	}
+	c := startCluster(t, cluster.Options{Shards: 1})
+	wantFindings(c)
+	kill(t, c.Node("n1"))
+	kill(t, c.Node("n2"))
+	wantFindings(c, "quorum", "quorum", "node n1", "node n2")
+	kill(t, c.Node("n3"))
+	wantFindings(c, "endpoints")
+
+	c = startCluster(t, cluster.Options{Shards: 1, ServerArgs: []string{"--zone", "a"}, Wrap: func(id string) []string {
+		if id != "n2" {
+			return nil
+		}
+		return []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}
+	}})
+	wantFindings(c, "zones", "open_files n2")
+}
