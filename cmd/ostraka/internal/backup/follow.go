@@ -136,10 +136,12 @@ func (f *Follower) follow(ctx, life context.Context) error {
 
 	f.awaited = nil
 	for ctx.Err() == nil {
-		began, successor := time.Now(), next.finished(f)
-		if successor != nil {
-			f.awaited = nil // the old backup must reach the start of the new one
+		successor := next.finished(f)
+		if successor != nil { // the old backup must reach the start of the new one, which is rounded up
+			f.awaited = nil
+			time.Sleep(min(time.Until(successor.manifest.From), time.Second))
 		}
+		began := time.Now()
 		if err := f.commit(ctx, r); err != nil {
 			return err
 		}
@@ -307,7 +309,11 @@ func (s *successor) finished(f *Follower) *recording {
 	default:
 		return nil
 	}
-	if s.done = nil; s.err != nil {
+	if s.done = nil; s.err == nil && s.recording.ctx.Err() != nil {
+		s.recording.close()
+		s.recording, s.err = nil, context.Cause(s.recording.ctx)
+	}
+	if s.err != nil {
 		s.failedAt = time.Now()
 		f.failed(fmt.Sprint("the new base has failed; retrying in ", retryDelayMax), s.err)
 	}

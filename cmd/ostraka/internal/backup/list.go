@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,6 @@ func List(ctx context.Context, t Target) (backups []*Backup, _ error) {
 	if len(dirs) == 0 && slices.ContainsFunc(entries, func(e Entry) bool { return filePattern.MatchString(e.Name) }) {
 		dirs = []string{""}
 	}
-	slices.Sort(dirs)
 	for _, dir := range dirs {
 		b, err := load(ctx, t, dir)
 		if err != nil {
@@ -65,7 +65,16 @@ func List(ctx context.Context, t Target) (backups []*Backup, _ error) {
 			backups = append(backups, b)
 		}
 	}
+	slices.SortFunc(backups, func(a, b *Backup) int {
+		return cmp.Or(cmp.Compare(a.began(), b.began()), a.From.Compare(b.From), cmp.Compare(a.ID, b.ID))
+	})
 	return backups, nil
+}
+
+// began is the second in which a backup began, in idTimeLayout. It is known even if the manifest is not.
+func (b *Backup) began() string {
+	second, _, _ := strings.Cut(b.ID, "-")
+	return second
 }
 
 // load reads the backup in a directory. It returns nil if there is none.

@@ -106,9 +106,8 @@ func (b *Backup) mayBeat(best *Backup, until time.Time) bool {
 	if best == nil {
 		return true
 	}
-	began := func(b *Backup) string { return b.ID[:len(idTimeLayout)] }
-	return began(b) >= began(best) &&
-		(until.IsZero() || best.Time.Before(until) && began(b) <= until.UTC().Format(idTimeLayout))
+	return b.began() >= best.began() &&
+		(until.IsZero() || best.Time.Before(until) && b.began() <= until.UTC().Format(idTimeLayout))
 }
 
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -1,0 +1,184 @@
+// Package backup measures how fast `ostraka backup create` is, and what it costs other calls. It fills a cluster of
+// three processes, and offers it reads and writes in an open loop, in turns with and without a backup.
+//
+//	make bench-backup
+package backup
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/internal/local"
+	"github.com/ostraka-db/ostraka/client"
+)
+
+type options struct {
+	binary, dir string
+	keys        int
+	rate        float64
+	rounds      int
+	window      time.Duration
+	// variants are the flags of each backup to measure.
+	variants []string
+}
+
+// Run is the command line of the measurement.
+func Run(ctx context.Context, args []string) error {
+	log.SetFlags(log.Ltime)
+	var o options
+	flag.StringVar(&o.binary, "binary", "./ostraka", "the ostraka executable")
+	flag.StringVar(&o.dir, "dir", "", "where to write the backups; default: the temporary directory")
+	flag.IntVar(&o.keys, "keys", 4_000_000, "keys of 16 bytes, with random values of 128")
+	flag.Float64Var(&o.rate, "rate", 5000, "other calls per second, half of them writes")
+	flag.IntVar(&o.rounds, "rounds", 3, "how often to measure each backup")
+	flag.DurationVar(&o.window, "window", 5*time.Second, "length of each measurement without a backup")
+	variants := flag.String("flags", ",--bandwidth 110MB", "comma-separated flags of each backup to measure")
+	if err := flag.CommandLine.Parse(args); err != nil {
+		return err
+	}
+	if o.variants = strings.Split(*variants, ","); o.rounds < 1 || o.rate <= 0 {
+		return errors.New("-rounds and -rate must be positive")
+	}
+	return local.With(ctx, local.Options{Binary: o.binary}, func(c *local.Cluster) error {
+		cl, err := client.New(ctx, c.Endpoints())
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		m := &measurement{options: o, endpoints: c.Endpoints(), load: bench.DefaultConfig(), target: bench.ForClient(cl)}
+		return m.run(ctx)
+	})
+}
+
+type measurement struct {
+	options
+	endpoints []string
+	load      bench.Config
+	target    bench.Target
+}
+
+// created is what `ostraka backup create --json` prints.
+type created struct {
+	Keys        int     `json:"keys"`
+	DataBytes   float64 `json:"data_bytes"`
+	StoredBytes float64 `json:"stored_bytes"`
+	Seconds     float64 `json:"seconds"`
+}
+
+func (m *measurement) run(ctx context.Context) error {
+	log.Printf("writing %d keys", m.keys)
+	m.load.Keys, m.load.WarmUp = m.keys, 0
+	fill := m.load
+	fill.Batch, fill.Preload, fill.Duration = 128, true, time.Millisecond
+	if _, err := bench.Run(ctx, fill, randomValues{m.target}); err != nil {
+		return err
+	}
+	m.load.Clients, m.load.Writes, m.load.Rate, m.load.Duration = 512, 0.5, m.rate, time.Hour
+	idle := func() error {
+		select {
+		case <-time.After(m.window):
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	}
+	if _, err := m.under(ctx, idle); err != nil { // filling may have left a snapshot under way
+		return err
+	}
+
+	fmt.Printf("\n%d keys; %.0f other calls/s, half of them writes\n\n", m.keys, m.rate)
+	fmt.Println("| Flags | Seconds | MB/s read | MB/s stored | p99 ms without | p99 ms with | Ratio |")
+	fmt.Println("| --- | --- | --- | --- | --- | --- | --- |")
+	for _, flags := range slices.Repeat(m.variants, m.rounds) {
+		without, err := m.under(ctx, idle)
+		if err != nil {
+			return err
+		}
+		var b created
+		with, err := m.under(ctx, func() error { return m.create(ctx, flags, &b) })
+		if err != nil {
+			return err
+		}
+		fmt.Printf("| %s | %.1f | %.0f | %.0f | %.1f | %.1f | %.2f |\n", flags, b.Seconds, b.DataBytes/b.Seconds/1e6,
+			b.StoredBytes/b.Seconds/1e6, float64(without.P99)/1000, float64(with.P99)/1000,
+			float64(with.P99)/float64(without.P99))
+	}
+	fmt.Println("\nAims: 100 MB/s, and a ratio of at most 1.5.")
+	return nil
+}
+
+// under returns the latency of the load for as long as an action takes.
+func (m *measurement) under(ctx context.Context, action func() error) (bench.Latency, error) {
+	loading, stop := context.WithCancel(ctx)
+	defer stop()
+	var actionErr error
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer stop()
+		actionErr = action()
+	})
+	m.load.Seed++
+	result, err := bench.Run(loading, m.load, uninterrupted{m.target})
+	if errors.Is(err, context.Canceled) {
+		err = ctx.Err()
+	}
+	running.Wait()
+	return result.Latency, errors.Join(err, actionErr, result.FirstError)
+}
+
+func (m *measurement) create(ctx context.Context, flags string, result *created) error {
+	dir, err := os.MkdirTemp(m.dir, "ostraka-backup-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	args := []string{"backup", "create", dir, "--json", "--endpoints", strings.Join(m.endpoints, ",")}
+	cmd := exec.CommandContext(ctx, m.binary, append(args, strings.Fields(flags)...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err == nil {
+		err = json.Unmarshal(out, result)
+	}
+	if err == nil && result.Keys != m.keys {
+		err = fmt.Errorf("the backup has %d keys, expected %d", result.Keys, m.keys)
+	}
+	return err
+}
+
+// randomValues writes values that do not compress. The load's own are cut from one buffer.
+type randomValues struct{ bench.Target }
+
+func (t randomValues) Write(_ context.Context, keys, values [][]byte) (int, error) {
+	random := make([][]byte, len(values))
+	for i, value := range values {
+		random[i] = make([]byte, 0, len(value)+8)
+		for len(random[i]) < len(value) {
+			random[i] = binary.LittleEndian.AppendUint64(random[i], rand.Uint64())
+		}
+		random[i] = random[i][:len(value)]
+	}
+	return t.Target.Write(context.Background(), keys, random)
+}
+
+// uninterrupted lets the calls in flight finish when the load is stopped, so that they don't count as failed.
+type uninterrupted struct{ bench.Target }
+
+func (t uninterrupted) Write(_ context.Context, keys, values [][]byte) (int, error) {
+	return t.Target.Write(context.Background(), keys, values)
+}
+
+func (t uninterrupted) Read(_ context.Context, keys [][]byte) (int, error) {
+	return t.Target.Read(context.Background(), keys)
+}
