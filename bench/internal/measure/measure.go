@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/ostraka-db/ostraka/bench/internal/measure/backup"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/expiry"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/memory"
 	"github.com/ostraka-db/ostraka/bench/internal/measure/overload"
@@ -32,6 +33,7 @@ var measurements = []struct {
 	{"memory", "memory per key, restarts and snapshots, beside Redis", memory.Run},
 	{"expiry", "the latency of other calls while a million keys expire", expiry.Run},
 	{"reshard", "the latency of writes during a reshard, its speed and its memory", reshard.Run},
+	{"backup", "the speed of a backup, and the latency of other calls meanwhile", backup.Run},
 }
 
 // Main runs the measurement that the first argument names, or else the one called fallback, and exits.

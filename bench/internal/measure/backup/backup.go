@@ -82,7 +82,7 @@ func (m *measurement) run(ctx context.Context) error {
 	log.Printf("writing %d keys", m.keys)
 	m.load.Keys, m.load.WarmUp = m.keys, 0
 	fill := m.load
-	fill.Batch, fill.Preload, fill.Duration = 128, true, time.Millisecond
+	fill.Preload, fill.Duration = true, time.Millisecond
 	if _, err := bench.Run(ctx, fill, randomValues{m.target}); err != nil {
 		return err
 	}

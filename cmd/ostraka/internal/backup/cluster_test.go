@@ -324,6 +324,8 @@ func testFollow(t *testing.T, c Cluster, target directory) {
 	f.catchUp(t) // so that the mistake has a time of its own
 	must(c.Client.Delete(ctx, []byte("{l}lease")))
 	must(c.Admin.SetBandwidth(ctx, 1<<20))
+	f.catchUp(t)
+	must(c.Admin.AddRole(ctx, client.Role{Name: "late"}))
 	first := f.stop()
 	expectWhole(t, c, target, 1)
 
@@ -355,6 +357,9 @@ func testFollow(t *testing.T, c Cluster, target directory) {
 		if got := valuesOf(must(itemsOf(t, p))); !maps.Equal(got, valuesOf(before)) {
 			t.Errorf("before the mistake: got %v, want %v", got, valuesOf(before))
 		}
+	}
+	if auth := must(c.Admin.ExportAuth(ctx)); !bytes.Equal(latest.Auth, auth) || bytes.Equal(earlier.Auth, auth) {
+		t.Errorf("the users were %q and are %q in the backup, and %q in the cluster", earlier.Auth, latest.Auth, auth)
 	}
 	if earlier.Settings.Balancing.BytesPerSecond == 1<<20 || latest.Settings.Balancing.BytesPerSecond != 1<<20 {
 		t.Errorf("the settings were %+v and are %+v", earlier.Settings.Balancing, latest.Settings.Balancing)

@@ -34,8 +34,9 @@ type recording struct {
 	cluster  Cluster
 	feed     *client.BackupFeed
 	manifest manifest
-	// state is the encoded clusterState that was stored last.
+	// state is the encoded clusterState that was stored last. It was still the cluster's at epoch.
 	state []byte
+	epoch uint64
 
 	// feedMu guards the feed's position, and keeps changes and uploads in step with it.
 	feedMu  sync.Mutex
@@ -100,17 +101,26 @@ func (c *chunk) appendChange(record *pb.BackupRecord) {
 // saveClusterState adds a file with the settings and users, if they have changed.
 func (r *recording) saveClusterState(ctx context.Context) error {
 	status, err := r.cluster.Client.Status(ctx)
-	if err != nil {
+	if err == nil && status.Epoch == 0 {
+		err = fmt.Errorf("%w: the node that was asked for the settings is not ready", client.ErrUnavailable)
+	}
+	if err != nil || status.Epoch <= r.epoch { // each export of the users leaves a line in the audit log
 		return err
 	}
 	state := clusterState{Settings: Settings{Eviction: status.Eviction, Replicas: status.Replicas,
 		Shards: len(status.Shards), Balancing: status.Balancing}}
+	if state.Auth, err = r.cluster.Admin.ExportAuth(ctx); err != nil {
+		return err
+	}
 	data, err := json.Marshal(state)
-	if err == nil && !bytes.Equal(data, r.state) {
+	if err != nil {
+		return err
+	}
+	if r.epoch = status.Epoch; !bytes.Equal(data, r.state) {
 		r.state = bytes.Clone(data)
 		r.add(&chunk{file{Kind: kindCluster, TimeMs: time.Now().UnixMilli()}, data})
 	}
-	return err
+	return nil
 }
 
 // mark is a position of the feed after every write that was acknowledged before time.

@@ -36,14 +36,16 @@ func startSeaweedFS(t *testing.T) map[string]string {
 		"credentials": [{"accessKey": "access", "secretKey": "secret"}]}]}`), 0o600))
 	args := []string{"server", "-s3", "-dir=" + dir, "-s3.config=" + identities, "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
 		"-master.telemetry=false", "-s3.port.iceberg=0", "-master.volumeSizeLimitMB=64", "-volume.max=32",
-		"-volume.minFreeSpace=0", "-master.electionTimeout=1s", "-filer.localSocket=filer.sock",
+		"-volume.minFreeSpace=0", "-master.peers=none", "-filer.localSocket=filer.sock",
 		"-s3.localSocket=s3.sock"}
 	var listeners []net.Listener
 	for _, service := range []string{"s3", "master", "volume", "filer"} {
 		for _, flag := range []string{"port", "port.grpc"} {
 			l := must(net.Listen("tcp", "127.0.0.1:0"))
 			listeners = append(listeners, l)
-			args = append(args, fmt.Sprintf("-%s.%s=%d", service, flag, l.Addr().(*net.TCPAddr).Port))
+			port := l.Addr().(*net.TCPAddr).Port
+			args = append(args, fmt.Sprintf("-%s.%s=%d", service, flag, port))
+			t.Cleanup(func() { os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port)) }) // no flag moves it
 		}
 	}
 	for _, l := range listeners {
