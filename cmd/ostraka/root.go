@@ -114,7 +114,7 @@ or 2GB.`,
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),
 		a.replCommand())
 	add(groupAccess, a.userCommand(), a.roleCommand(), a.authCommand())
-	add(groupTools, a.certCommand(), a.benchCommand(), a.walCommand(), a.versionCommand())
+	add(groupTools, a.certCommand(), a.benchCommand(), a.walCommand(), a.versionCommand(), manualCommand())
 	root.SetHelpCommandGroupID(groupTools)
 	root.SetCompletionCommandGroupID(groupTools)
 	a.prepare(root, fileKeys(root))

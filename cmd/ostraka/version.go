@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 
@@ -41,7 +43,23 @@ func thisBuild() build {
 			b.Modified = s.Value == "true"
 		}
 	}
+	if b.Commit == "" {
+		b.Version = cmp.Or(builtVersion, b.Version)
+		b.Commit = cmp.Or(builtCommit, commitOfVersion(b.Version))
+	}
 	return b
+}
+
+// make dist sets these with the linker, because the Go tool stamps nothing in a git worktree.
+var builtVersion, builtCommit string
+
+// commitOfVersion returns the abbreviated commit in a pseudo-version, which is all that `go install MODULE@COMMIT`
+// records. A tagged version has none.
+func commitOfVersion(version string) string {
+	if m := regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`).FindStringSubmatch(version); m != nil {
+		return m[1]
+	}
+	return ""
 }
 
 func (a *app) versionCommand() *cobra.Command {
