@@ -227,6 +227,7 @@ func (n *Node) drain(s *grpc.Server) {
 	n.control.Drain(ctx)
 	n.health.shutdown()
 	n.kv.Drain()
+	n.tls.Stop()
 	stopped := make(chan struct{})
 	n.background.Go(func() { s.GracefulStop(); close(stopped) })
 	if err := n.control.ClosePeers(); err != nil {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"os/signal"
 	"path/filepath"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -54,6 +56,9 @@ func (a *app) serverCommand() *cobra.Command {
 			cfg.AuditLog = filepath.Join(cfg.DataDir, "audit.log")
 		case "off":
 			cfg.AuditLog = ""
+		}
+		if cfg.TLS != (server.TLSConfig{}) { // tools that renew certificates send it; they are reloaded anyway
+			signal.Ignore(syscall.SIGHUP)
 		}
 		node, err := server.New(cfg)
 		if err != nil {

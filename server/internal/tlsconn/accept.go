@@ -69,6 +69,7 @@ func (c *conn) handshake(p protocol) error {
 	if cfg.Mode == Off {
 		return nil
 	}
+	defer context.AfterFunc(c.endpoint.stopping, func() { c.raw.Close() })()
 	first, err := c.raw.peek()
 	switch {
 	case err != nil: // a port scan or a TCP probe

@@ -41,6 +41,9 @@ type Endpoint struct {
 	cfg Config
 	// cpu has a place for each handshake that may compute at once, so that a flood leaves cores for requests.
 	cpu chan struct{}
+	// stopping ends with Stop.
+	stopping context.Context
+	stop     context.CancelFunc
 
 	mu sync.Mutex
 	// certified are the open accepted connections whose peers have presented a certificate.
@@ -49,9 +52,14 @@ type Endpoint struct {
 
 // New returns an Endpoint.
 func New(cfg Config) *Endpoint {
-	return &Endpoint{cfg: cfg, cpu: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+	e := &Endpoint{cfg: cfg, cpu: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 		certified: make(map[*conn]struct{})}
+	e.stopping, e.stop = context.WithCancel(context.Background())
+	return e
 }
+
+// Stop ends the handshakes of accepted connections, for which a gRPC server that stops would wait.
+func (e *Endpoint) Stop() { e.stop() }
 
 // Secure runs the handshake on a connection that this node has dialed, if the mode dials TLS. The other end must
 // prove that it is the node want or, if that is empty, any node. Its host name is not checked: the ID says more, and
