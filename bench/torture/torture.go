@@ -33,6 +33,7 @@ type options struct {
 	diskBytes int64
 	server    []string // more arguments of every node
 	leases    bool     // linearizable reads are asked for as lease reads
+	secure    bool     // TLS and users are on
 	rate      float64  // operations a second at most, about; 0: as many as the clients can
 	out       io.Writer
 }
@@ -117,7 +118,8 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	}
 	addresses := t.cluster.Endpoints()
 	load := workload.Config{Endpoints: addresses[:opts.nodes], Spares: addresses[opts.nodes:], Seed: opts.seed,
-		Reads: reads, Report: t.violation, Artefacts: opts.dir, Drift: driftMax / 1000.0}
+		Reads: reads, Report: t.violation, Artefacts: opts.dir, Drift: driftMax / 1000.0,
+		Options: t.cluster.ClientOptions(cluster.LoadUser)}
 	if t.network != nil {
 		load.DialPinned = dialPinned
 	}
@@ -244,6 +246,7 @@ func (t *torture) startCluster(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+	opts.Secure = t.opts.secure
 	c, err := cluster.Start(ctx, opts)
 	if err != nil {
 		return err
@@ -259,7 +262,8 @@ func (t *torture) startCluster(ctx context.Context) error {
 		}
 	}
 	t.say("%d nodes and %d spare machines, data in %s", t.opts.nodes, t.opts.spares, t.opts.dir)
-	t.operator, err = workload.NewOperator(ctx, c.Endpoints()[:t.opts.nodes], t.violation)
+	t.operator, err = workload.NewOperator(ctx, c.Endpoints()[:t.opts.nodes], t.violation,
+		c.ClientOptions(cluster.Root)...)
 	return err
 }
 

@@ -17,7 +17,7 @@ const toldMax = 10 * time.Second
 // CheckContents holds what a quiet cluster has, after End or while the load has a Rest, against what the clients saw, and says what it read: all, or the
 // counters and the unique keys that are new since the last time. An error means that it could not be read.
 func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err error) {
-	c, err := client.New(ctx, l.cfg.addresses(), client.WithDialer(l.cfg.Dial))
+	c, err := l.cfg.connect(ctx, l.cfg.addresses(), l.cfg.Dial)
 	if err != nil {
 		return "", err
 	}

@@ -54,6 +54,8 @@ type Config struct {
 	ProbeEvery time.Duration
 	// Dial replaces TCP, DialPinned for the pinned readers, whose way to the nodes may be another one. Default: Dial.
 	Dial, DialPinned func(ctx context.Context, address string) (net.Conn, error)
+	// Options are given to every client, for TLS and a user.
+	Options []client.Option
 	// Reads are the options of reads that must be linearizable.
 	Reads []client.ReadOption
 	// Drift is the fraction by which nodes' monotonic clocks may be faster or slower than this process's.
@@ -74,6 +76,12 @@ type Config struct {
 
 // addresses are those of all nodes that are or may become members.
 func (c *Config) addresses() []string { return slices.Concat(c.Endpoints, c.Spares) }
+
+// connect returns a client that reaches the endpoints through dial.
+func (c *Config) connect(ctx context.Context, endpoints []string,
+	dial func(context.Context, string) (net.Conn, error)) (*client.Client, error) {
+	return client.New(ctx, endpoints, append(slices.Clip(c.Options), client.WithDialer(dial))...)
+}
 
 // Load is the clients of a run. Its methods are for one goroutine.
 type Load struct {
@@ -148,7 +156,7 @@ func New(ctx context.Context, cfg Config) (*Load, error) {
 		clients = min(clients, cfg.ClientsMax)
 	}
 	for range clients {
-		c, err := client.New(ctx, cfg.addresses(), client.WithDialer(cfg.Dial))
+		c, err := cfg.connect(ctx, cfg.addresses(), cfg.Dial)
 		if err != nil {
 			l.Close()
 			return nil, err
@@ -156,9 +164,9 @@ func New(ctx context.Context, cfg Config) (*Load, error) {
 		l.clients = append(l.clients, c)
 	}
 	for _, endpoint := range cfg.Endpoints {
-		c, err := client.New(ctx, []string{endpoint}, client.WithDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		c, err := cfg.connect(ctx, []string{endpoint}, func(ctx context.Context, _ string) (net.Conn, error) {
 			return cfg.DialPinned(ctx, endpoint)
-		}))
+		})
 		if err != nil {
 			l.Close()
 			return nil, err

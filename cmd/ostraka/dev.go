@@ -32,6 +32,8 @@ listens for gRPC on base port + 10(i-1), and for HTTP on the next port.
 Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exits, or you kill it to see what
 happens, the others keep running and the command that restarts it is printed.
 
+--secure makes certificates in the data directory, requires TLS and turns users on, with root as the administrator.
+
 With --data-dir the cluster is kept and resumed at the next start. Otherwise its data is in a temporary directory
 that is removed on exit. Nodes that you add to the cluster are yours to start. Flags after -- are passed to
 every "ostraka server". --log-format json implies --json.`
@@ -41,7 +43,7 @@ type devFlags struct {
 	nodes, shards, basePort int
 	dataDir                 string
 	logging                 logFlags
-	json                    bool
+	json, secure            bool
 }
 
 func (a *app) devCommand() *cobra.Command {
@@ -51,6 +53,7 @@ func (a *app) devCommand() *cobra.Command {
 		Short: "Run a development cluster on this machine",
 		Long:  devLong,
 		Example: `  ostraka dev
+  ostraka dev --secure
   ostraka dev --nodes 5 --shards 32 --data-dir ./cluster
   ostraka dev --base-port 9000 -- --pprof --election-timeout 300ms`,
 		Args: serverFlagsOnly,
@@ -60,8 +63,9 @@ func (a *app) devCommand() *cobra.Command {
 	flags.IntVar(&f.shards, "shards", 0, "number of shards of a new cluster (default as for cluster bootstrap)")
 	flags.StringVar(&f.dataDir, "data-dir", "", "`directory` to keep the cluster in")
 	flags.IntVar(&f.basePort, "base-port", 7400, "gRPC `port` of the first node")
+	flags.BoolVar(&f.secure, "secure", false, "turn on TLS and users; a kept cluster stays secure")
 	f.logging.add(flags, "warn")
-	settings(flags, "nodes", "shards", "data-dir", "base-port", "log-level", flagLogFormat)
+	settings(flags, "nodes", "shards", "data-dir", "base-port", "secure", "log-level", flagLogFormat)
 	addJSON(cmd, &f.json)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if a.logsJSON(cmd, args) {
@@ -111,17 +115,28 @@ func (a *app) dev(ctx context.Context, f devFlags, serverArgs []string) (failed 
 	}
 	children := &dev.Children{Executable: executable, Log: a.err, JSONLog: a.jsonLog != nil,
 		Args: append([]string{"--log-level", f.logging.level, "--log-format", f.logging.format}, serverArgs...)}
+	var secure security
+	if f.secure || layout.Secure {
+		if secure.certsDir, err = dev.Secure(dir, &layout, nodes); err != nil {
+			return err
+		}
+		children.Args = append([]string{"--" + flagCertsDir, secure.certsDir}, children.Args...)
+	}
 	if err := children.Start(nodes); err != nil {
 		return err
 	}
 	defer func() { failed = errors.Join(failed, a.stopDev(children)) }()
-	if err := a.readyDev(ctx, dir, layout, nodes, children); err != nil {
+	err = a.readyDev(ctx, dir, layout, nodes, children, secure)
+	if err == nil && f.secure {
+		err = enableDevUsers(ctx, nodes, secure)
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return nil // a Ctrl-C before the cluster was ready is an order like any other
 		}
 		return err
 	}
-	if err := a.printDev(f, dir, temporary, nodes, children); err != nil {
+	if err := a.printDev(f, dir, temporary, nodes, children, secure); err != nil {
 		return err
 	}
 	return a.watchDev(ctx, children)
@@ -129,7 +144,7 @@ func (a *app) dev(ctx context.Context, f devFlags, serverArgs []string) (failed 
 
 // readyDev makes a new cluster of the nodes and waits until every shard has a leader.
 func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes []dev.Node,
-	children *dev.Children) error {
+	children *dev.Children, secure security) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, devReadyWithin, fmt.Errorf("%w: the cluster is not ready after %s",
 		client.ErrUnavailable, devReadyWithin))
 	defer cancel()
@@ -138,7 +153,7 @@ func (a *app) readyDev(ctx context.Context, dir string, layout dev.Layout, nodes
 	defer release()
 	admins := make([]*client.Admin, len(nodes))
 	for i, n := range nodes {
-		admin, err := client.NewAdmin([]string{n.Address})
+		admin, err := client.NewAdmin([]string{n.Address}, secure.options()...)
 		if err != nil {
 			return err
 		}
@@ -178,6 +193,16 @@ func bootstrapDev(ctx context.Context, admin *client.Admin, layout dev.Layout, n
 		spec.Nodes = append(spec.Nodes, client.NodeSpec{ID: n.ID, Address: n.Address})
 	}
 	_, err := admin.Bootstrap(ctx, spec)
+	return err
+}
+
+func enableDevUsers(ctx context.Context, nodes []dev.Node, secure security) error {
+	admin, err := client.NewAdmin(dev.Endpoints(nodes), append(secure.options(), client.WithTimeout(devReadyWithin))...)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	_, err = admin.EnableAuth(ctx)
 	return err
 }
 
@@ -231,7 +256,8 @@ func ready(s *client.Status, own []dev.Node) (notes []string, ok bool) {
 }
 
 // printDev tells where the cluster is and what to do with it.
-func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node, children *dev.Children) error {
+func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node, children *dev.Children,
+	secure security) error {
 	endpoints := dev.Endpoints(nodes)
 	if a.jsonLog != nil {
 		a.say("A cluster of %s is ready.", counted(len(nodes), "node"))
@@ -241,21 +267,33 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 			Endpoints []string       `json:"endpoints"`
 			DataDir   string         `json:"data_dir"`
 			Nodes     []dev.NodeLine `json:"nodes"`
-		}{endpoints, dir, children.Lines()})
+			CertsDir  string         `json:"certs_dir,omitempty"`
+		}{endpoints, dir, children.Lines(), secure.certsDir})
+	}
+	scheme := "http"
+	if secure.certsDir != "" {
+		scheme = "https"
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "A cluster of %s is ready.\n\n", counted(len(nodes), "node"))
 	for _, l := range children.Lines() {
-		fmt.Fprintf(&b, "  %-4s %s   http://%s/metrics   pid %d\n", l.ID, l.Address, l.HTTP, l.PID)
+		fmt.Fprintf(&b, "  %-4s %s   %s://%s/metrics   pid %d\n", l.ID, l.Address, scheme, l.HTTP, l.PID)
 	}
 	kept := "kept there for the next start"
 	if temporary {
 		kept = "removed on exit; --data-dir keeps it"
 	}
-	fmt.Fprintf(&b, "\nConsole: http://%s/\n", children.Lines()[0].HTTP)
+	fmt.Fprintf(&b, "\nConsole: %s://%s/\n", scheme, children.Lines()[0].HTTP)
+	if secure.certsDir != "" {
+		fmt.Fprintf(&b, "         (a browser needs to trust ca.crt, and a user with a password: see docs/users.md)\n"+
+			"Certificates: %s\n", secure.certsDir)
+	}
 	fmt.Fprintf(&b, "Data: %s (%s)\n\nTry, in another terminal:\n\n", dir, kept)
 	if f.basePort != 7400 || len(endpoints) > 1 { // the default endpoint is only the first node, which may die
 		fmt.Fprintf(&b, "  export OSTRAKA_ENDPOINTS=%s\n", strings.Join(endpoints, ","))
+	}
+	if secure.certsDir != "" {
+		fmt.Fprintf(&b, "  export %s=%s\n", variable(flagCertsDir), quoteWord(secure.certsDir))
 	}
 	fmt.Fprintf(&b, `  %[1]s set greeting hello
   %[1]s get greeting

@@ -38,6 +38,8 @@ type Options struct {
 	ServerArgs []string
 	// HTTP gives every node an HTTP listener.
 	HTTP bool
+	// Secure turns on TLS and, with the bootstrap, users. Clients need ClientOptions.
+	Secure bool
 	// Hosts are the nodes' IP addresses, on which they use the same two ports; nil: loopback, each with ports of its own.
 	Hosts []string
 	// Wrap returns a command that runs a node's process, such as one that puts it into a network namespace; it must
@@ -47,8 +49,9 @@ type Options struct {
 
 // Cluster is a set of processes that were made one cluster.
 type Cluster struct {
-	opts  Options
-	nodes []*Process
+	opts     Options
+	nodes    []*Process
+	security *security
 }
 
 // Start runs the processes and bootstraps them. On an error nothing is left running.
@@ -92,9 +95,14 @@ func Blank(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{opts: opts}
+	if opts.Secure {
+		if c.security, err = newSecurity(opts.Dir, addresses); err != nil {
+			return nil, err
+		}
+	}
 	for i := range opts.Nodes + opts.Spares {
 		id := fmt.Sprintf("n%d", i+1)
-		p := &Process{ID: id, Address: addresses[2*i], Binary: opts.Binary, args: opts.ServerArgs,
+		p := &Process{ID: id, Address: addresses[2*i], Binary: opts.Binary, args: opts.ServerArgs, security: c.security,
 			DataDir: filepath.Join(opts.Dir, id), LogPath: filepath.Join(opts.Dir, id+".log")}
 		if opts.HTTP {
 			p.HTTPAddress = addresses[2*i+1]
@@ -168,7 +176,7 @@ func (c *Cluster) Bootstrap(ctx context.Context) error {
 	for _, p := range c.nodes[:c.opts.Nodes] {
 		spec.Nodes = append(spec.Nodes, client.NodeSpec{ID: p.ID, Address: p.Address})
 	}
-	admin, err := client.NewAdmin(c.Endpoints()[:c.opts.Nodes])
+	admin, err := client.NewAdmin(c.Endpoints()[:c.opts.Nodes], c.ClientOptions(Root)...)
 	if err != nil {
 		return err
 	}
@@ -176,8 +184,10 @@ func (c *Cluster) Bootstrap(ctx context.Context) error {
 	if _, err := admin.Bootstrap(ctx, spec); err != nil {
 		return err
 	}
-	_, err = c.AwaitStatus(ctx, Led)
-	return err
+	if _, err := c.AwaitStatus(ctx, Led); err != nil || !c.opts.Secure {
+		return err
+	}
+	return enableUsers(ctx, admin)
 }
 
 // Led holds for a status in which every shard has a leader.
@@ -233,7 +243,7 @@ func Healthy(s *client.Status) bool {
 
 // AwaitStatus asks for the cluster's status until it is as wanted.
 func (c *Cluster) AwaitStatus(ctx context.Context, wanted func(*client.Status) bool) (*client.Status, error) {
-	admin, err := client.NewAdmin(c.Endpoints())
+	admin, err := client.NewAdmin(c.Endpoints(), c.ClientOptions(Root)...)
 	if err != nil {
 		return nil, err
 	}

@@ -12,11 +12,15 @@ import (
 
 // Get asks a node's HTTP listener for a path. The caller closes what it returns. It needs Options.HTTP.
 func (p *Process) Get(ctx context.Context, path string) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.HTTPAddress+path, nil)
+	scheme, via := "http://", http.DefaultClient
+	if p.security != nil {
+		scheme, via = "https://", p.security.http
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+p.HTTPAddress+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := via.Do(req)
 	if err != nil {
 		return nil, err
 	}

@@ -27,8 +27,9 @@ type Process struct {
 	// Peers is given as --peers where it is set.
 	Peers string
 
-	args []string
-	wrap []string // see Options.Wrap
+	args     []string
+	wrap     []string // see Options.Wrap
+	security *security
 
 	// child is the latest process, running or not; nil before the first Start.
 	child atomic.Pointer[proc.Process]
@@ -54,7 +55,11 @@ func (p *Process) Start() error {
 	if p.Peers != "" {
 		args = append(args, "--peers", p.Peers)
 	}
-	line := slices.Concat(p.wrap, []string{p.Binary}, args, p.args)
+	secure, err := p.security.serverArgs(p.ID)
+	if err != nil {
+		return err
+	}
+	line := slices.Concat(p.wrap, []string{p.Binary}, args, secure, p.args)
 	child, err := proc.Start(proc.Spec{Name: p.ID, Line: line, LogPath: p.LogPath})
 	if err == nil {
 		p.child.Store(child)

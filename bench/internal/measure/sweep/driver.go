@@ -35,6 +35,7 @@ func (d linkedClient) run(ctx context.Context, cfg bench.Config, l load) (bench.
 type ownClient struct {
 	binary    string
 	endpoints []string
+	args      []string
 }
 
 func (d ownClient) run(ctx context.Context, cfg bench.Config, l load) (bench.Result, time.Duration, error) {
@@ -44,7 +45,7 @@ func (d ownClient) run(ctx context.Context, cfg bench.Config, l load) (bench.Res
 	if l.level != "" {
 		args = append(args, "--read-level", l.level)
 	}
-	return resultOf(ctx, args)
+	return resultOf(ctx, append(args, d.args...))
 }
 
 // childLoad is a load of writes for a child of this program. Unlike `ostraka bench` it uses keys that are known in

@@ -62,5 +62,9 @@ func download(ctx context.Context, p *local.Process, from, to string) error {
 
 // fileName is a subject in the names of its files.
 func fileName(s subject) string {
-	return fmt.Sprintf("%s-%d", filepath.Base(s.binary), s.shards)
+	name := fmt.Sprintf("%s-%d", filepath.Base(s.binary), s.shards)
+	if s.secure {
+		name += "-secure"
+	}
+	return name
 }

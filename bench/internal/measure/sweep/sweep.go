@@ -8,6 +8,7 @@
 //	go run ./bench/measure sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -loads writes
 //	go run ./bench/measure sweep -binary ./ostraka,/tmp/ostraka-before -shards 3 -own-client
 //	go run ./bench/measure sweep -shards 3 -batch 16 -profile /tmp/profiles
+//	go run ./bench/measure sweep -shards 1 -secure
 //	go run ./bench/measure sweep -shards 1,16,64 -idle 20s
 //	go run ./bench/measure sweep -shards 12 -kills 6
 //	go run ./bench/measure sweep -shards 1,3 -callers 64 -watchers 10000
@@ -42,17 +43,20 @@ type options struct {
 	duration time.Duration
 	// ownClient: each build is driven by its own `ostraka bench`, not by the client that is part of this program.
 	ownClient bool
-	idle      time.Duration
-	nodes     int
-	kills     int
-	watchers  int
-	profiles  string // a folder; empty: none are taken
+	// secure: each cluster is also measured with TLS and users on.
+	secure   bool
+	idle     time.Duration
+	nodes    int
+	kills    int
+	watchers int
+	profiles string // a folder; empty: none are taken
 }
 
 // subject is a cluster that is measured.
 type subject struct {
 	binary string
 	shards int
+	secure bool
 }
 
 // subjects are all builds at all numbers of shards.
@@ -60,7 +64,10 @@ func (o options) subjects() []subject {
 	var all []subject
 	for _, shards := range o.shards {
 		for _, binary := range o.binaries {
-			all = append(all, subject{binary, shards})
+			all = append(all, subject{binary, shards, false})
+			if o.secure {
+				all = append(all, subject{binary, shards, true})
+			}
 		}
 	}
 	return all
@@ -68,10 +75,14 @@ func (o options) subjects() []subject {
 
 // name is what a table calls a subject.
 func (o options) name(s subject) string {
-	if len(o.binaries) == 1 {
-		return fmt.Sprintf("%d shards", s.shards)
+	name := fmt.Sprintf("%d shards", s.shards)
+	if len(o.binaries) > 1 {
+		name += ", " + filepath.Base(s.binary)
 	}
-	return fmt.Sprintf("%d shards, %s", s.shards, filepath.Base(s.binary))
+	if s.secure {
+		name += ", secure"
+	}
+	return name
 }
 
 // load is a kind of work.
@@ -98,6 +109,7 @@ func Run(ctx context.Context, args []string) error {
 	flag.IntVar(&opts.rounds, "rounds", 3, "number of rounds; medians are printed")
 	flag.DurationVar(&opts.duration, "duration", 5*time.Second, "length of one measurement")
 	flag.BoolVar(&opts.ownClient, "own-client", false, "load each build with its own bench command, to compare clients")
+	flag.BoolVar(&opts.secure, "secure", false, "also measure each cluster with TLS and users on")
 	flag.DurationVar(&opts.idle, "idle", 0, "instead of throughput, measure what an idle cluster uses over this time")
 	flag.IntVar(&opts.kills, "kills", 0, "instead of throughput, measure how long writes stall after this many kills")
 	flag.IntVar(&opts.watchers, "watchers", 0, "instead of throughput, measure what this many watchers cost writes")
@@ -110,6 +122,9 @@ func Run(ctx context.Context, args []string) error {
 		return runChild(ctx, *child)
 	}
 	opts.binaries, opts.loads = strings.Split(*binaries, ","), strings.Split(*kinds, ",")
+	if opts.secure && (opts.kills > 0 || opts.watchers > 0) {
+		return errors.New("-secure does not go with -kills or -watchers")
+	}
 	if opts.rounds < 1 {
 		return errors.New("-rounds must be at least 1")
 	}
@@ -182,6 +197,9 @@ func sweep(ctx context.Context, opts options) error {
 	}
 	for _, l := range opts.loads {
 		printLoad(opts, l, measured)
+		if opts.secure {
+			printSecureRatios(opts, l, measured)
+		}
 	}
 	return nil
 }
@@ -212,6 +230,25 @@ func printLoad(opts options, load string, measured map[cell][]outcome) {
 	}
 }
 
+// printSecureRatios compares each secure cluster with the plaintext one that ran beside it, round by round.
+func printSecureRatios(opts options, load string, measured map[cell][]outcome) {
+	fmt.Println()
+	for _, callers := range opts.callers {
+		for _, s := range opts.subjects() {
+			if !s.secure {
+				continue
+			}
+			plain := measured[cell{load, callers, subject{s.binary, s.shards, false}}]
+			var ratios []float64
+			for round, o := range measured[cell{load, callers, s}] {
+				ratios = append(ratios, o.OpsPerSecond/plain[round].OpsPerSecond)
+			}
+			fmt.Printf("%d callers, %s: %.2f of plaintext (rounds: %.2f)\n", callers, opts.name(s),
+				stats.Summarize(ratios).Median, ratios)
+		}
+	}
+}
+
 // each is a time in µs for each key.
 func (o outcome) each(all time.Duration) float64 {
 	return float64(all.Microseconds()) / float64(max(1, o.Ops))
@@ -225,9 +262,9 @@ func measure(ctx context.Context, opts options, c *local.Cluster, s subject, int
 			return err
 		}
 	}
-	var d driver = ownClient{binary: s.binary, endpoints: c.Endpoints()}
+	var d driver = ownClient{binary: s.binary, endpoints: c.Endpoints(), args: c.ClientArgs(local.LoadUser)}
 	if !opts.ownClient {
-		cl, err := client.New(ctx, c.Endpoints())
+		cl, err := client.New(ctx, c.Endpoints(), c.ClientOptions(local.LoadUser)...)
 		if err != nil {
 			return err
 		}
@@ -273,5 +310,6 @@ func withCluster(ctx context.Context, opts options, s subject, use func(*local.C
 		args = append(args, "--pprof")
 	}
 	return local.With(ctx,
-		local.Options{Binary: s.binary, Nodes: opts.nodes, Shards: s.shards, HTTP: true, ServerArgs: args}, use)
+		local.Options{Binary: s.binary, Nodes: opts.nodes, Shards: s.shards, HTTP: true, ServerArgs: args,
+			Secure: s.secure}, use)
 }

@@ -32,6 +32,8 @@ type Layout struct {
 	Shards int `json:"shards"`
 	// Bootstrapped: the nodes are a cluster, and need not be made one again.
 	Bootstrapped bool `json:"bootstrapped"`
+	// Secure: the nodes require TLS, with certificates in the directory. A cluster that was secure once stays so.
+	Secure bool `json:"secure,omitempty"`
 }
 
 // Claim takes a directory for a cluster. One that holds a cluster already must have been made as wanted, where 0 wants
