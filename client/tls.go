@@ -113,7 +113,9 @@ func (s *nodeSecurity) explain(ctx context.Context, method string, req, reply an
 	st := status.Convert(err)
 	if s.config == nil { // a node that requires TLS answers itself, and with no ErrorDetail
 		if st.Code() != codes.Unauthenticated || len(st.Details()) > 0 {
-			s.failure.Store(nil)
+			if s.failure.Load() != nil {
+				s.failure.Store(nil)
+			}
 			return err
 		}
 		s.failure.Store(&certs.Error{Problem: st.Message()})

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -42,8 +43,8 @@ type certFlags struct {
 	asJSON    bool
 	lifetime  time.Duration
 	overwrite bool
-	// caKey is the CA's key, if that is not in dir.
-	caKey string
+	// caCert and caKey are the CA's files, if those are not in dir.
+	caCert, caKey string
 }
 
 // complete adds the flags that all have. run may rely on a directory and, if it has that flag, a lifetime.
@@ -68,6 +69,7 @@ func (f *certFlags) addPairFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.DurationVar(&f.lifetime, "lifetime", 0, "how long it is valid, at most as long as the CA (default 5 years)")
 	flags.BoolVar(&f.overwrite, "overwrite", false, "replace an existing pair, to renew it")
+	flags.StringVar(&f.caCert, flagCACert, "", "`file` with the CA's certificate, to copy to ca.crt in --certs-dir")
 	flags.StringVar(&f.caKey, "ca-key", "", "`file` with the CA's key (default ca.key in --certs-dir)")
 }
 
@@ -148,7 +150,7 @@ administrator, and the default of --user.`,
 
 func (a *app) createPair(f *certFlags, files certs.Files,
 	issue func(*certs.CA, time.Duration) (*certs.Pair, error)) error {
-	ca, err := certs.ReadCA(files.CA, cmp.Or(f.caKey, f.dir.CA().Key))
+	ca, err := certs.ReadCA(cmp.Or(f.caCert, files.CA), cmp.Or(f.caKey, f.dir.CA().Key))
 	if errors.Is(err, fs.ErrNotExist) {
 		return hintedError{err, "create the CA with `ostraka cert create-ca`, or name its key with --ca-key"}
 	} else if err != nil {
@@ -163,7 +165,27 @@ func (a *app) createPair(f *certFlags, files certs.Files,
 			return err
 		}
 	}
+	if f.caCert != "" {
+		if err := copyCAs(f.caCert, files.CA, f.overwrite); err != nil {
+			return err
+		}
+	}
 	return a.writePair(pair, files, f.asJSON)
+}
+
+// copyCAs copies a file of CAs. Without overwrite, a file that is there must have the same.
+func copyCAs(from, to string, overwrite bool) error {
+	cas, err := certs.ReadCertificates(from)
+	if err != nil {
+		return err
+	}
+	switch have, err := certs.ReadCertificates(to); {
+	case slices.EqualFunc(have, cas, (*x509.Certificate).Equal):
+		return nil
+	case !overwrite && !errors.Is(err, fs.ErrNotExist):
+		return hintedError{fmt.Errorf("%s already exists, and differs from %s", to, from), "add --overwrite to replace it"}
+	}
+	return certs.WriteCertificates(to, cas)
 }
 
 func refuseExisting(files certs.Files, hint string) error {

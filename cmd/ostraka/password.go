@@ -35,8 +35,11 @@ func applyPassword(flags *pflag.FlagSet, lookupEnv func(string) (string, bool)) 
 		return nil
 	}
 	user, ok := f.Value.(userFlag)
-	if !ok || user.security.hasCertificate() {
+	if !ok {
 		return nil
+	}
+	if user.security.hasCertificate() {
+		return user.security.checkUser()
 	}
 	switch text, _ := lookupEnv(passwordVariable); {
 	case text != "":

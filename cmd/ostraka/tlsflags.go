@@ -61,6 +61,19 @@ func (s *security) files() certs.Files {
 	return certs.Files{CA: cmp.Or(s.caCert, dir.CA), Cert: cmp.Or(s.cert, dir.Cert), Key: cmp.Or(s.key, dir.Key)}
 }
 
+// checkUser refuses a --user that the certificate does not name: the command would act as somebody else.
+func (s *security) checkUser() error {
+	files := s.files()
+	pair, err := certs.ReadPair(files.Cert, files.Key)
+	if err != nil || s.user == "" { // connecting reports the error
+		return nil
+	}
+	if subject, err := certs.SubjectOf(pair.Leaf()); err == nil && subject.User != s.user {
+		return usagef("--user is %.80q, but %s is the certificate of %s", s.user, files.Cert, subject)
+	}
+	return nil
+}
+
 func (s *security) options() (options []client.Option) {
 	if files := s.files(); files != (certs.Files{}) {
 		options = append(options, client.WithTLSFiles(files.CA, files.Cert, files.Key))

@@ -26,7 +26,7 @@ const (
 // Names are part of file names too.
 var (
 	nodePattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
-	userPattern = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,64}$`)
+	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._@-]{0,63}$`)
 )
 
 // NodeURI returns the subject alternative name of a node's certificate.
@@ -83,7 +83,8 @@ func Hosts(c *x509.Certificate) []string {
 // CheckUser returns an error if name cannot be the user of a certificate in a [Dir].
 func CheckUser(name string) error {
 	if !userPattern.MatchString(name) {
-		return fmt.Errorf("user name %.100q: want 1 to 64 letters, digits, '.', '_', '@' or '-'", name)
+		return fmt.Errorf("user name %.100q: want 1 to 64 letters, digits, '_', '.', '@' or '-', "+
+			"not beginning with one of the last three", name)
 	}
 	return nil
 }

@@ -56,21 +56,26 @@ func (p *Pair) Write(f Files) error {
 	if err != nil {
 		return err
 	}
-	var chain []byte
-	for _, c := range p.Chain {
-		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-	}
-	if err := os.MkdirAll(filepath.Dir(f.Cert), 0o700); err != nil {
-		return err
-	}
 	// The certificate comes first: if a CA's rotation is interrupted, the old key still finds its own in the file.
-	if err := replaceFile(f.Cert, chain, 0o644); err != nil {
+	if err := WriteCertificates(f.Cert, p.Chain); err != nil {
 		return err
 	}
 	return replaceFile(f.Key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600)
 }
 
+// WriteCertificates replaces a file atomically, and makes its directory if need be.
+func WriteCertificates(path string, all []*x509.Certificate) error {
+	var text []byte
+	for _, c := range all {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
+	}
+	return replaceFile(path, text, 0o644)
+}
+
 func replaceFile(path string, content []byte, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
 	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {
 		return err
