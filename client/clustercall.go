@@ -108,7 +108,8 @@ func (a *Admin) callMember(ctx context.Context, changes bool, attempt func(conte
 	if invalid, ok := errors.AsType[*InvalidError](err); ok && invalid.Field == "" { // no argument is at fault
 		err = fmt.Errorf("%w: %s", ErrRefused, strings.TrimPrefix(invalid.Message, "cluster change refused: "))
 	}
-	if maybeDone && errors.Is(err, ErrUnavailable) {
+	lostAccess := errors.Is(err, ErrUnauthenticated) || errors.Is(err, ErrPermissionDenied) // perhaps by that attempt
+	if maybeDone && (lostAccess || errors.Is(err, ErrUnavailable)) {
 		err = fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
 	}
 	return err

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -22,6 +23,8 @@ import (
 type passwordRecorder struct {
 	ostrakapb.UnimplementedAdminServer
 	ostrakapb.UnimplementedAuthServer
+
+	removed atomic.Bool
 
 	mu sync.Mutex
 	// got holds the passwords and authorization headers that arrived, by the address that was dialed.
@@ -45,20 +48,43 @@ func (r *passwordRecorder) Map(ctx context.Context, _ *ostrakapb.MapRequest) (*o
 func (r *passwordRecorder) Change(ctx context.Context,
 	req *ostrakapb.ChangeAuthRequest) (*ostrakapb.ChangeAuthResponse, error) {
 	r.record(ctx, req.GetPassword().GetClear())
-	return nil, status.Error(codes.Unavailable, "ask another node")
+	if req.GetRemoveUser() != "" && r.removed.Swap(true) {
+		refusal, _ := status.New(codes.Unauthenticated, "no such user").WithDetails(&ostrakapb.ErrorDetail{
+			Reason: ostrakapb.Reason_REASON_UNAUTHENTICATED, Outcome: ostrakapb.Outcome_OUTCOME_NOT_DONE})
+		return nil, refusal.Err()
+	}
+	return nil, status.Error(codes.Unavailable, "the connection broke")
+}
+
+func startPasswordRecorder(t *testing.T) (*passwordRecorder, Option) {
+	recorder := &passwordRecorder{got: make(map[string]string)}
+	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
+	ostrakapb.RegisterAdminServer(server, recorder)
+	ostrakapb.RegisterAuthServer(server, recorder)
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	return recorder, WithDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })
+}
+
+func TestARetryRefusedByItsOwnChangeHasAnUnknownOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, dial := startPasswordRecorder(t)
+		admin, err := NewAdmin([]string{"127.0.0.1:7400"}, dial)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer admin.Close()
+		if _, err := admin.RemoveUser(t.Context(), "alice"); !errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 func TestPasswordsStayOffThePlaintextNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		recorder := &passwordRecorder{got: make(map[string]string)}
-		listener, server := bufconn.Listen(1<<16), grpc.NewServer()
-		ostrakapb.RegisterAdminServer(server, recorder)
-		ostrakapb.RegisterAuthServer(server, recorder)
-		go server.Serve(listener)
-		defer server.Stop()
+		recorder, dial := startPasswordRecorder(t)
 		addUser := func(endpoint string, opts ...Option) error {
-			dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
-			admin, err := NewAdmin([]string{endpoint}, append(opts, WithDialer(dial))...)
+			admin, err := NewAdmin([]string{endpoint}, append(opts, dial)...)
 			if err != nil {
 				return err
 			}
@@ -77,6 +103,8 @@ func TestPasswordsStayOffThePlaintextNetwork(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 		}
+		recorder.mu.Lock()
+		defer recorder.mu.Unlock()
 		if local := recorder.got["127.0.0.1:7400"]; !strings.Contains(local, "Basic YWxpY2U6c2VjcmV0new") {
 			t.Errorf("the node on loopback got %q", local)
 		}
