@@ -1,7 +1,10 @@
 // Sets, gets, scans and watches keys through one node of an Ostraka cluster. Any node will do.
 //
 //   npm ci && node example.js [ADDRESS [KEYS]]
+//
+// For TLS set OSTRAKA_CA_CERT, and to log in also OSTRAKA_USER and OSTRAKA_PASSWORD.
 import { on } from "node:events";
+import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
@@ -14,7 +17,7 @@ const definition = protoLoader.loadSync("ostraka/v1/kv.proto", {
   includeDirs, longs: String, enums: String, defaults: true,
 });
 const { KV } = grpc.loadPackageDefinition(definition).ostraka.v1;
-const kv = new KV(address, grpc.credentials.createInsecure());
+const kv = new KV(address, credentials(process.env));
 const call = (method, request) => promisify(kv[method]).call(kv, request);
 
 // Keys and values are bytes. A prefix is the range up to the prefix with its last byte increased.
@@ -48,6 +51,17 @@ for (let seen = 0; seen < Number(count); ) {
 
 stream.end({ cancel: [0] });
 kv.close();
+
+// Every call carries the password, which a node checks once per connection. It is never sent without TLS.
+function credentials({ OSTRAKA_CA_CERT: ca, OSTRAKA_USER: user = "root", OSTRAKA_PASSWORD: password }) {
+  if (!ca) return grpc.credentials.createInsecure();
+  const tls = grpc.credentials.createSsl(readFileSync(ca));
+  if (!password) return tls;
+  const metadata = new grpc.Metadata();
+  metadata.set("authorization", `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}`);
+  const login = grpc.credentials.createFromMetadataGenerator((_, done) => done(null, metadata));
+  return grpc.credentials.combineChannelCredentials(tls, login);
+}
 
 // Yields the messages of a stream's only watch, each with changes and a token.
 async function* watchMessages(stream) {
