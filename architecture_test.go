@@ -57,6 +57,8 @@ var mayImport = map[string][]string{
 	"server/internal/audit":    {},
 	"server/internal/users": {"server/internal/control", "server/internal/password", "server/internal/reqerr", "raftfsm",
 		"shard", "proto"},
+	"server/internal/console": {"server/internal/auth", "server/internal/cursor", "server/internal/latency",
+		"server/internal/tlsconn", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// Its operator moves slots.

@@ -43,9 +43,11 @@ type Config struct {
 	// Zone is the node's failure domain; a shard's replicas are spread over zones. Empty: the zone that the cluster has
 	// recorded for the node, if any.
 	Zone string
-	// HTTPListen is the host:port of metrics, health and, with PProf, profiles; empty: none.
+	// HTTPListen is the host:port of the console, metrics, health and, with PProf, profiles; empty: none.
 	HTTPListen string
 	PProf      bool
+	// ConsoleHosts are names under which browsers may open the console, besides those in the node's addresses.
+	ConsoleHosts []string
 	// TLS secures both ports, and the connections to other nodes.
 	TLS TLSConfig
 

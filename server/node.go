@@ -52,8 +52,9 @@ type Node struct {
 	listener *connlimit.Listener
 	// access is set by serve.
 	access *access
-	// kv is set by newGRPCServer.
-	kv *kvgrpc.Service
+	// kv and admin are set by newGRPCServer.
+	kv    *kvgrpc.Service
+	admin *admin.Service
 	// background joins the goroutines that serve.
 	background sync.WaitGroup
 }
@@ -190,16 +191,16 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
 		DescribeTLS: n.describeTLS}
 	settings.Requests, settings.Resources = kv.RequestCounts, n.resources
-	adminService := admin.New(n.control, operations{n.control, n.jobs}, settings)
-	adminService.Register(s)
-	ostrakapb.RegisterAuthServer(s, n.newUsersService(adminService))
+	n.admin = admin.New(n.control, operations{n.control, n.jobs}, settings)
+	n.admin.Register(s)
+	ostrakapb.RegisterAuthServer(s, n.newUsersService(n.admin))
 	n.control.Register(s)
 	n.health.register(s)
 	reflection.Register(s)
 	return s.Server
 }
 
-// startHTTP serves metrics and health where asked; the function it returns ends that.
+// startHTTP serves the console, metrics and health where asked; the function it returns ends that.
 func (n *Node) startHTTP() (func(), error) {
 	if n.cfg.HTTPListen == "" {
 		return func() {}, nil
@@ -208,7 +209,7 @@ func (n *Node) startHTTP() (func(), error) {
 	if err != nil {
 		return nil, explainListen("http-listen", err)
 	}
-	s := newHTTPServer(newHTTPHandler(n.health, n.metrics, n.cfg.PProf, n.access.requireHTTP))
+	s := newHTTPServer(n.withConsole(newHTTPHandler(n.health, n.metrics, n.cfg.PProf, n.access.requireHTTP)))
 	listener = n.tls.HTTP(s, limitHTTP(s, listener, n.cfg.budget(nil).HTTP))
 	n.background.Go(func() {
 		if err := s.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

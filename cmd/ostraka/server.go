@@ -83,7 +83,9 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 	flags.StringSliceVar(&cfg.Join, "join", nil,
 		"`addresses` of nodes of a running cluster; a new node asks them to add it")
 	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
-	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve /metrics, /livez and /readyz on")
+	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve the console, /metrics and probes on")
+	flags.StringSliceVar(&cfg.ConsoleHosts, "console-hosts", nil,
+		"host `names` under which browsers may open the console, besides those in the node's addresses")
 	flags.BoolVar(&cfg.PProf, "pprof", false, "serve Go profiles under /debug/pprof/ on --http-listen")
 	flags.StringVar(&cfg.AuditLog, "audit-log", "", "`file` for logins, refusals and administrative changes, as JSON "+
 		"lines; - for stdout, or off (default audit.log in --data-dir)")
