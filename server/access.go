@@ -52,16 +52,16 @@ func (a *access) admit(ctx context.Context, c auth.Credentials, need auth.Need, 
 	if err == nil {
 		err = id.Login(ctx)
 	}
-	if err == nil {
-		err = id.Require(need, action)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil || errors.Is(err, reqerr.ErrDenied) { // it is known who the caller is
+	if id.Meets(auth.User) {
 		peer.Admit()
 	}
-	return id, err
+	return id, id.Require(need, action)
 }
 
-// admitRPC is admit for an RPC. The error is a status.
+// admitRPC is admit for an RPC. The error is a status. The identity is nil if anyone may call.
 func (a *access) admitRPC(ctx context.Context, method string) (id *auth.Identity, err error) {
 	r, known := rules[method]
 	if !known {
@@ -73,6 +73,9 @@ func (a *access) admitRPC(ctx context.Context, method string) (id *auth.Identity
 		c.Delegation = firstValue(ctx, delegationKey)
 	}
 	id, err = a.admit(ctx, c, r.need, actionOf(method))
+	if r.need == auth.Anyone { // credentials only lift the bounds on the connection
+		return nil, nil
+	}
 	if err == nil && firstValue(ctx, forward.MetadataKey) != "" {
 		err = id.Require(auth.Node, "forwarding")
 	}
@@ -127,9 +130,6 @@ func (s guardedServer) RegisterService(service *grpc.ServiceDesc, impl any) {
 
 func (a *access) unary(method string, handler grpc.MethodHandler) grpc.MethodHandler {
 	r := rules[method]
-	if r.need == auth.Anyone {
-		return handler
-	}
 	return func(srv any, ctx context.Context, decode func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
 		id, err := a.admitRPC(ctx, method)
 		if err != nil {
@@ -167,14 +167,11 @@ func (a *access) logChange(id *auth.Identity, method string, request proto.Messa
 
 func (a *access) stream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	r := rules[info.FullMethod]
-	if r.need == auth.Anyone {
-		return handler(srv, s)
-	}
 	id, err := a.admitRPC(s.Context(), info.FullMethod)
 	if err != nil {
 		return err
 	}
-	if r.need == auth.Node {
+	if r.need == auth.Anyone || r.need == auth.Node {
 		return handler(srv, s)
 	}
 	id = id.ForStream(r.need, actionOf(info.FullMethod))
@@ -253,7 +250,7 @@ func (a *access) requireHTTP(need auth.Need, page http.Handler) http.Handler {
 		case err == nil:
 			page.ServeHTTP(w, r.WithContext(auth.NewContext(r.Context(), id)))
 		case errors.Is(err, reqerr.ErrUnauthenticated):
-			if peer := tlsconn.PeerOf(r.Context()); peer.TLS || peer.Loopback { // or a browser would send it in the clear
+			if peer := tlsconn.PeerOf(r.Context()); peer.TLS || peer.Loopback { // ask for no password in the clear
 				w.Header().Set("WWW-Authenticate", `Basic realm="Ostraka", charset="UTF-8"`)
 			}
 			http.Error(w, err.Error(), http.StatusUnauthorized)

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -104,7 +105,7 @@ func (a *app) admin(ctx context.Context, c connection) (_ context.Context, _ *cl
 		if err == nil {
 			err = a.pinned.check(c, status.ClusterID)
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, client.ErrPermissionDenied) { // `auth status` needs no right
 			end()
 			return nil, nil, nil, err
 		}
