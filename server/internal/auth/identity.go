@@ -19,7 +19,7 @@ import (
 // Identity is who makes a call. It is safe for concurrent use, and may be kept: it always has its user's current
 // rights.
 type Identity struct {
-	// User is the caller's name, or Node the ID of a node that calls on its own behalf. An anonymous caller has neither.
+	// User is the caller's name, or Node the ID of a node that calls for itself. An anonymous caller has neither.
 	// Both are only claims until Require has accepted the identity.
 	User string
 	Node shard.NodeID

@@ -42,7 +42,9 @@ func (s *stream) add(granted *grants, start, end []byte) {
 	added := keySet{{string(start), string(end)}}
 	if len(s.ranges) >= streamRangesMax {
 		added = granted.read
-		s.ranges = slices.DeleteFunc(s.ranges, func(r span) bool { return added.hasRange([]byte(r.from), []byte(r.to)) })
+		s.ranges = slices.DeleteFunc(s.ranges, func(r span) bool {
+			return added.hasRange([]byte(r.from), []byte(r.to))
+		})
 	}
 	s.ranges = append(s.ranges, added...)
 }
