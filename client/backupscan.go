@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -108,4 +109,31 @@ func (p *backupPageCall) send(ctx context.Context, _ []*request) {
 		p.response, err = ostrakapb.NewBackupClient(r.node.conn).Scan(ctx, req)
 		return err
 	}))
+}
+
+// BackupStatus is [Client.Status] as the meta leader sees it. Another node may not know of the latest settings yet.
+// It retries until its deadline while there is no leader. Errors: [ErrUnavailable], [ErrWrongCluster].
+func (c *Client) BackupStatus(ctx context.Context) (status *Status, _ error) {
+	ctx, cancel := c.cfg.bounded(ctx)
+	defer cancel()
+	err := c.pool.untilReady(ctx, true, func() (err error) {
+		if status, err = c.Status(ctx); err != nil {
+			return err
+		}
+		leader := status.MetaLeader
+		if i := slices.IndexFunc(status.Nodes, func(n NodeStatus) bool { return n.ID == leader }); i >= 0 {
+			n, err := c.pool.node(status.Nodes[i].Address)
+			if err == nil {
+				err = askAny(ctx, []*node{n}, askStatus(&status))
+			}
+			if err != nil || status.MetaLeader == leader && status.Epoch != 0 {
+				return err
+			}
+		}
+		return fmt.Errorf("%w: the meta group has no leader", ErrUnavailable)
+	})
+	if err == nil {
+		err = c.cluster.check(status.ClusterID)
+	}
+	return status, err
 }

@@ -91,6 +91,7 @@ var exits = []struct {
 	{backup.ErrNoBackup, exitError, "check the target with `ostraka backup list`; `ostraka backup create` makes a backup"},
 	{backup.ErrDamaged, exitError,
 		"put back a good copy of the file, or choose another backup with --id; `ostraka backup list` shows them"},
+	{backup.ErrHalfRestored, exitError, "repeat `ostraka backup restore` to finish it"},
 	{backup.ErrNewerFormat, exitError, "use the build that wrote the backup, or a later one"},
 	{dev.ErrPort, exitError, "choose other ports with --base-port, or stop what uses them"},
 	{dev.ErrLayout, exitUsage,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -18,6 +19,9 @@ const SnapshotLifetime = time.Hour
 // ErrSnapshotExpired ends a scan that has outlived its Snapshot.
 var ErrSnapshotExpired = fmt.Errorf("the scan's snapshot has expired after %s", SnapshotLifetime)
 
+// bulkFactor spreads the round trips of a page over more keys.
+const bulkFactor = 4
+
 // Scan selects keys of one shard.
 type Scan struct {
 	Shard shard.ID
@@ -28,7 +32,9 @@ type Scan struct {
 	// Start and End select the keys in [Start, End). An empty End has no bound.
 	Start, End []byte
 	KeysOnly   bool
-	Demand     raftfsm.Demand
+	// Bulk allows a page bulkFactor times as many items, though no more bytes, for a caller that reads them all.
+	Bulk   bool
+	Demand raftfsm.Demand
 }
 
 // Item is one key of a scan. Its slices are valid only during the call that it is passed to.
@@ -57,7 +63,10 @@ func (c *Call) Scan(ctx context.Context, q Scan, limit uint32, yield func(Item))
 	if err != nil {
 		return Page{}, err
 	}
-	limits := &c.cfg.Limits
+	limits := c.cfg.Limits
+	if q.Bulk {
+		limits.ScanItemsMax = min(limits.ScanItemsMax, math.MaxInt/bulkFactor) * bulkFactor
+	}
 	next, more := view.reader.Scan(q.Start, q.End, limits.pageItems(limit), limits.visitor(&view, q.KeysOnly, yield))
 	return Page{More: more, Next: next, State: view.state(0)}, to.checkSlots(view.reader)
 }

@@ -36,6 +36,7 @@ func (b backupService) Scan(ctx context.Context, r *pb.BackupScanRequest) (*pb.B
 	if err != nil {
 		return nil, err
 	}
+	scan.Bulk = true
 	buffer := pageBuffers.Get().(*[]byte)
 	defer pageBuffers.Put(buffer)
 	records, response := (*buffer)[:0], new(pb.BackupScanResponse)

@@ -28,6 +28,7 @@ import (
 type options struct {
 	binary, dir string
 	keys        int
+	fill        bool
 	rate        float64
 	rounds      int
 	window      time.Duration
@@ -45,22 +46,28 @@ func Run(ctx context.Context, args []string) error {
 	flag.Float64Var(&o.rate, "rate", 5000, "other calls per second, half of them writes")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often to measure each backup")
 	flag.DurationVar(&o.window, "window", 5*time.Second, "length of each measurement without a backup")
+	flag.BoolVar(&o.fill, "fill", true, "write the keys first; false if an earlier run has left them at -endpoints")
+	endpoints := flag.String("endpoints", "", "use this empty cluster instead of starting one; the keys stay there")
 	variants := flag.String("flags", ",--bandwidth 110MB", "comma-separated flags of each backup to measure")
 	if err := flag.CommandLine.Parse(args); err != nil {
 		return err
 	}
-	if o.variants = strings.Split(*variants, ","); o.rounds < 1 || o.rate <= 0 {
-		return errors.New("-rounds and -rate must be positive")
+	if o.variants = strings.Split(*variants, ","); o.rounds < 0 || o.rate <= 0 {
+		return errors.New("-rate must be positive, and -rounds must not be negative")
 	}
-	return local.With(ctx, local.Options{Binary: o.binary}, func(c *local.Cluster) error {
-		cl, err := client.New(ctx, c.Endpoints())
+	measure := func(endpoints []string) error {
+		c, err := client.New(ctx, endpoints, client.WithWaitForReady(), client.WithTimeout(time.Minute))
 		if err != nil {
 			return err
 		}
-		defer cl.Close()
-		m := &measurement{options: o, endpoints: c.Endpoints(), load: bench.DefaultConfig(), target: bench.ForClient(cl)}
+		defer c.Close()
+		m := &measurement{options: o, endpoints: endpoints, load: bench.DefaultConfig(), target: bench.ForClient(c)}
 		return m.run(ctx)
-	})
+	}
+	if *endpoints != "" {
+		return measure(strings.Split(*endpoints, ","))
+	}
+	return local.With(ctx, local.Options{Binary: o.binary}, func(c *local.Cluster) error { return measure(c.Endpoints()) })
 }
 
 type measurement struct {
@@ -79,12 +86,14 @@ type created struct {
 }
 
 func (m *measurement) run(ctx context.Context) error {
-	log.Printf("writing %d keys", m.keys)
 	m.load.Keys, m.load.WarmUp = m.keys, 0
-	fill := m.load
-	fill.Preload, fill.Duration = true, time.Millisecond
-	if _, err := bench.Run(ctx, fill, randomValues{m.target}); err != nil {
-		return err
+	if m.fill {
+		log.Printf("writing %d keys", m.keys)
+		fill := m.load
+		fill.Preload, fill.Duration = true, time.Millisecond
+		if _, err := bench.Run(ctx, fill, randomValues{m.target}); err != nil {
+			return err
+		}
 	}
 	m.load.Clients, m.load.Writes, m.load.Rate, m.load.Duration = 512, 0.5, m.rate, time.Hour
 	idle := func() error {

@@ -27,7 +27,7 @@ const patience = 2 * time.Minute
 func startCluster(t *testing.T, nodes, historyBytes int) (*clienttest.Cluster, Cluster) {
 	running := clienttest.Start(t, clienttest.WithNodes(nodes), clienttest.WithShards(2),
 		clienttest.WithServerConfig(func(cfg *server.Config) {
-			cfg.Limits.ScanItemsMax, cfg.WatchHistoryBytes = 20, historyBytes
+			cfg.Limits.ScanItemsMax, cfg.WatchHistoryBytes = 5, historyBytes
 		}))
 	admin := must(client.NewAdmin(running.Endpoints(), client.WithTimeout(patience)))
 	t.Cleanup(func() { admin.Close() })
@@ -242,6 +242,7 @@ func TestWithOneNode(t *testing.T) {
 		run  func(*testing.T, Cluster, directory)
 	}{
 		{"an interrupted backup never passes for whole", testInterrupted},
+		{"a half-restored cluster is refused", testHalfRestored},
 		{"two backups are created at once", testTwoCreates},
 		{"follow stops, resumes, and restores to a time", testFollow},
 		{"follow takes a new base when it cannot go on", testNewBase},
@@ -277,6 +278,14 @@ func testInterrupted(t *testing.T, c Cluster, target directory) {
 			}
 		}
 	}
+}
+
+func testHalfRestored(t *testing.T, c Cluster, target directory) {
+	must(c.Admin.SwapRestore(t.Context(), 0, client.UnfinishedRestore{Floor: 1, Backup: "b", Point: "p"}))
+	if _, err := Create(t.Context(), c, target, Options{}); !errors.Is(err, ErrHalfRestored) {
+		t.Errorf("got %v", err)
+	}
+	must(c.Admin.SwapRestore(t.Context(), 1, client.UnfinishedRestore{}))
 }
 
 func testTwoCreates(t *testing.T, c Cluster, target directory) {

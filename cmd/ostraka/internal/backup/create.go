@@ -59,6 +59,9 @@ func Create(ctx context.Context, c Cluster, t Target, o Options) (Summary, error
 
 // takeBase writes a new backup, and returns its recording, which goes on until life ends or it is closed.
 func takeBase(ctx, life context.Context, c Cluster, t Target, o Options, follow bool) (*recording, error) {
+	if _, err := c.currentStatus(ctx); err != nil {
+		return nil, err
+	}
 	id := time.Now().UTC().Format(idTimeLayout) + "-" + randomTag()
 	if err := markUnfinished(ctx, t, id); err != nil {
 		return nil, err

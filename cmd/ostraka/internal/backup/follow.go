@@ -260,7 +260,7 @@ func (f *Follower) step(ctx context.Context, r *recording, failure string, run f
 	bounded, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	switch err := run(bounded); {
-	case errors.Is(err, client.ErrWrongCluster):
+	case errors.Is(err, client.ErrWrongCluster), errors.Is(err, ErrHalfRestored):
 		r.fail(err)
 	case err != nil && ctx.Err() == nil && r.ctx.Err() == nil:
 		f.failed(failure, err)

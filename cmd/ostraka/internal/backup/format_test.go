@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path"
 	"strings"
@@ -224,4 +225,19 @@ func FuzzRecords(f *testing.F) {
 			return true
 		})
 	})
+}
+
+func TestCompression(t *testing.T) {
+	noise := make([]byte, 5*zstdBlockBytes)
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	text := bytes.Repeat([]byte(`{"name":"value"}`), len(noise)/16)
+	for _, c := range []struct {
+		data     []byte
+		bytesMax int
+	}{{noise, len(noise) + 32}, {noise[1:], len(noise) + 32}, {noise[:9], 32}, {text, len(text) / 100}} {
+		frame := newCompressor().compress(nil, c.data)
+		if got := must(decompress(frame)); !bytes.Equal(got, c.data) || len(frame) > c.bytesMax {
+			t.Errorf("%d bytes became %d, and then %d", len(c.data), len(frame), len(got))
+		}
+	}
 }

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/klauspost/compress/zstd"
 )
 
 // State says whether a backup can be restored, as far as that is known.
@@ -160,15 +158,6 @@ func wrongSize(f file, size int64) error {
 		return fmt.Errorf("truncated to %d of %d bytes", size, f.Bytes)
 	}
 	return fmt.Errorf("has %d bytes, expected %d", size, f.Bytes)
-}
-
-func decompress(data []byte) ([]byte, error) {
-	d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(fileBytesMax))
-	if err != nil {
-		return nil, err
-	}
-	defer d.Close()
-	return d.DecodeAll(data, nil)
 }
 
 // files returns a complete backup's files, in order and without the indexes. With an error it returns those that it

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -98,12 +99,21 @@ func (c *chunk) appendChange(record *pb.BackupRecord) {
 	}
 }
 
+// ErrHalfRestored refuses to back up a part of another backup, which would pass for the newest whole one.
+var ErrHalfRestored = errors.New("a restore into the cluster has not finished")
+
+// currentStatus returns a status that has every acknowledged change of settings. Errors: ErrHalfRestored.
+func (c Cluster) currentStatus(ctx context.Context) (*client.Status, error) {
+	status, err := c.Client.BackupStatus(ctx)
+	if err == nil && status.Restore.Floor != 0 {
+		err = ErrHalfRestored
+	}
+	return status, err
+}
+
 // saveClusterState adds a file with the settings and users, if they have changed.
 func (r *recording) saveClusterState(ctx context.Context) error {
-	status, err := r.cluster.Client.Status(ctx)
-	if err == nil && status.Epoch == 0 {
-		err = fmt.Errorf("%w: the node that was asked for the settings is not ready", client.ErrUnavailable)
-	}
+	status, err := r.cluster.currentStatus(ctx)
 	if err != nil || status.Epoch <= r.epoch { // each export of the users leaves a line in the audit log
 		return err
 	}

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/klauspost/compress/zstd"
 )
 
 const (
@@ -33,7 +31,7 @@ type writer struct {
 
 	target  Target
 	id, tag string
-	encoder *zstd.Encoder
+	zstd    compressor
 	serial  atomic.Int64
 	slots   chan struct{} // one token for each running upload
 	buffers sync.Pool     // of *[]byte
@@ -65,12 +63,10 @@ func randomTag() string {
 
 // newWriter returns a writer that works until ctx ends or it is closed.
 func newWriter(ctx context.Context, t Target, m *manifest) *writer {
-	w := &writer{target: t, id: m.ID, tag: randomTag(), slots: make(chan struct{}, uploadsMax)}
+	w := &writer{target: t, id: m.ID, tag: randomTag(), zstd: newCompressor(), slots: make(chan struct{}, uploadsMax)}
 	w.ctx, w.fail = context.WithCancelCause(ctx)
 	w.serial.Store(int64(len(m.Indexes)*(indexFiles+1) + len(m.Files)))
 	w.buffers.New = func() any { return new([]byte) }
-	w.encoder, _ = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false),
-		zstd.WithEncoderConcurrency(uploadsMax)) // fails only for invalid options
 	return w
 }
 
@@ -79,7 +75,13 @@ func (w *writer) close() {
 	w.running.Wait()
 }
 
-func (w *writer) buffer() []byte { return (*w.buffers.Get().(*[]byte))[:0] }
+// buffer returns an empty buffer for about size bytes.
+func (w *writer) buffer(size int) []byte {
+	if b := *w.buffers.Get().(*[]byte); cap(b) > size {
+		return b[:0]
+	}
+	return make([]byte, 0, size+size/8)
+}
 
 // add starts to store a chunk, if it has any data, and empties it.
 func (w *writer) add(c *chunk) {
@@ -87,7 +89,7 @@ func (w *writer) add(c *chunk) {
 		return
 	}
 	full := *c
-	*c = chunk{file: file{Kind: c.Kind}, data: w.buffer()}
+	*c = chunk{file: file{Kind: c.Kind}, data: w.buffer(len(c.data))}
 	select {
 	case w.slots <- struct{}{}:
 	case <-w.ctx.Done():
@@ -109,7 +111,7 @@ func (w *writer) add(c *chunk) {
 }
 
 func (w *writer) store(c chunk) (file, error) {
-	compressed := w.encoder.EncodeAll(c.data, w.buffer())
+	compressed := w.zstd.compress(w.buffer(len(c.data)), c.data)
 	f := c.file
 	f.Name = fmt.Sprintf("%s-%06d-%s.zst", f.Kind, w.serial.Add(1), w.tag)
 	f.Bytes, f.SHA256 = int64(len(compressed)), checksum(compressed)
