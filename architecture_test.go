@@ -61,6 +61,8 @@ var mayImport = map[string][]string{
 		"server/internal/tlsconn", "shard", "proto"},
 	// The store alone and in a node, beside Redis.
 	"bench/internal/measure/memory": {"store", "client", "bench"},
+	// A backup is made by a client, and read without a cluster.
+	"cmd/ostraka/internal/backup": {"client", "shard", "proto"},
 	// Its operator moves slots.
 	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.
@@ -78,6 +80,7 @@ var onlyIn = map[string]string{
 	"go.etcd.io/bbolt":                        "raftfsm",
 	"github.com/vmihailenco/msgpack":          "raftfsm",
 	"github.com/tidwall/btree":                "store",
+	"github.com/minio/minio-go":               "cmd",
 	"github.com/spf13/cobra":                  "cmd",
 	"github.com/prometheus/procfs":            "bench",
 	"github.com/prometheus/client_":           "server",

@@ -389,7 +389,7 @@ func testNewBase(t *testing.T, c Cluster, target directory) {
 	second := once()
 	expectWhole(t, c, target, 2)
 
-	b := must(Find(t.Context(), target, second.ID))
+	b := must(choose(t.Context(), target, second.ID, time.Time{}))
 	check(t, target.Delete(t.Context(), path.Join(b.ID, b.manifest.Files[0].Name)))
 	if third := once(); third.ID == second.ID {
 		t.Error("a backup that has lost a file was extended")
@@ -428,7 +428,7 @@ func testRollOver(t *testing.T, c Cluster, target directory) {
 	eventually(t, "the old bases are pruned", func() bool { return len(must(target.List(t.Context(), ""))) == 2 })
 	f.stop()
 	expectWhole(t, c, target, 2)
-	must(Find(t.Context(), target, manual.ID))
+	must(choose(t.Context(), target, manual.ID, time.Time{}))
 }
 
 func testTwoFollowers(t *testing.T, c Cluster, target directory) {

@@ -177,15 +177,3 @@ func (b *Backup) files(ctx context.Context) (files []file, failed error) {
 	}
 	return append(files, b.manifest.Files...), failed
 }
-
-// Find returns the backup with an ID. Errors: ErrNoBackup.
-func Find(ctx context.Context, t Target, id string) (*Backup, error) {
-	backups, err := List(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	if i := slices.IndexFunc(backups, func(b *Backup) bool { return b.ID == id }); i >= 0 {
-		return backups[i], nil
-	}
-	return nil, fmt.Errorf("%w with ID %q in %s", ErrNoBackup, id, t.Locate(""))
-}

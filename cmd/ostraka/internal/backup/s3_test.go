@@ -97,7 +97,7 @@ func TestS3(t *testing.T) {
 	}
 	expectWhole(t, c, target, 2)
 
-	b := must(Find(ctx, target, second.ID))
+	b := must(choose(t.Context(), target, second.ID, time.Time{}))
 	flipped, missing := path.Join(b.ID, b.manifest.Files[0].Name), path.Join(b.ID, b.manifest.Files[1].Name)
 	data := must(target.Get(ctx, flipped))
 	data[len(data)/2]++
