@@ -84,7 +84,7 @@ func (a *app) withSource(ctx context.Context, f *sourceFlags, location string,
 	case errors.Is(err, client.ErrCompacted):
 		return hintedError{err, "the backup could not keep up with the writes: raise the nodes' --watch-history-bytes"}
 	case errors.Is(err, client.ErrUnsupported):
-		return hintedError{err, "every node must run this build and keep a watch history; otherwise use `ostraka export`"}
+		return hintedError{err, "all nodes need this build and a watch history; otherwise use `ostraka export`"}
 	default:
 		return err
 	}
@@ -112,8 +112,8 @@ func (a *app) backupCreateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create TARGET",
 		Short: "Back up a running cluster",
-		Long: `Adds a backup of all keys, with their versions, deadlines and leases, and of the users and settings. It goes
-on through failovers and reshards. Until it is complete, it is listed as unfinished and cannot be restored.
+		Long: `Adds a backup of all keys, with their versions, deadlines and leases, and of the users and settings.
+It goes on through failovers and reshards. Until it is complete, it is listed as unfinished and cannot be restored.
 
 The backup shows each shard at one moment near the end of the command, so no atomic batch is split. It has every write
 that was acknowledged before the time that is printed.

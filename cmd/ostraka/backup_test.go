@@ -31,7 +31,8 @@ func TestBackupCreateListAndVerify(t *testing.T) {
 	expect(exitUsage, "must be positive", "follow", target, "--retain", "0")
 
 	var created struct{ ID, Location string }
-	if err := json.Unmarshal([]byte(expect(exitDone, `"keys":1,`, "create", target, "--json").out), &created); err != nil {
+	printed := expect(exitDone, `"keys":1,`, "create", target, "--json").out
+	if err := json.Unmarshal([]byte(printed), &created); err != nil {
 		t.Fatal(err)
 	}
 	if err := cluster.Close(); err != nil {

@@ -113,8 +113,8 @@ func (a *app) backupVerifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify TARGET",
 		Short: "Check every byte of the backups in a target",
-		Long: `Reads every file, checks its SHA-256 and decodes it, without a cluster. It names each file that is missing,
-truncated or changed.
+		Long: `Reads every file, checks its SHA-256 and decodes it, without a cluster. It names each file that is
+missing, truncated or changed.
 
 The exit code is 1 if a backup is damaged, or if none is complete. An unfinished backup beside a complete one is
 reported and is no error, since it may still be being written.`,

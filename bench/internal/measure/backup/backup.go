@@ -67,7 +67,9 @@ func Run(ctx context.Context, args []string) error {
 	if *endpoints != "" {
 		return measure(strings.Split(*endpoints, ","))
 	}
-	return local.With(ctx, local.Options{Binary: o.binary}, func(c *local.Cluster) error { return measure(c.Endpoints()) })
+	return local.With(ctx, local.Options{Binary: o.binary}, func(c *local.Cluster) error {
+		return measure(c.Endpoints())
+	})
 }
 
 type measurement struct {

@@ -67,7 +67,8 @@ func expectCurrent(t *testing.T, c Cluster, items map[string]Item) {
 		delete(items, string(want.Key))
 		timely := got.Deadline.IsZero()
 		if want.TTL != 0 && len(want.Lease) == 0 {
-			timely = got.Deadline.After(began.Add(want.TTL-time.Minute)) && time.Until(got.Deadline) < want.TTL+time.Minute
+			timely = got.Deadline.After(began.Add(want.TTL-time.Minute)) &&
+				time.Until(got.Deadline) < want.TTL+time.Minute
 		}
 		if !bytes.Equal(got.Value, want.Value) || got.Version != want.Version || !bytes.Equal(got.Lease, want.Lease) ||
 			!timely {
@@ -177,7 +178,9 @@ func fill(t *testing.T, c Cluster, keys int) {
 	for i := range keys {
 		items = append(items, client.SetItem{Key: fmt.Append(nil, "key", i), Value: fmt.Append(nil, "\xff", i)})
 	}
-	eventually(t, "the keys are set", func() bool { return errors.Join(c.Client.MultiSet(t.Context(), items)...) == nil })
+	eventually(t, "the keys are set", func() bool {
+		return errors.Join(c.Client.MultiSet(t.Context(), items)...) == nil
+	})
 	put(t, c, "{l}lease", "", client.WithTTL(time.Hour))
 	put(t, c, "{l}attached", "x", client.WithLease([]byte("{l}lease")))
 }
@@ -355,7 +358,8 @@ func testFollow(t *testing.T, c Cluster, target directory) {
 
 	latest := must(Select(ctx, target, "", time.Time{}))
 	var mistake time.Time
-	check(t, latest.eachRecord(ctx, func(f file) bool { return f.Kind == kindChanges }, func(_ place, r *pb.BackupRecord) bool {
+	isChanges := func(f file) bool { return f.Kind == kindChanges }
+	check(t, latest.eachRecord(ctx, isChanges, func(_ place, r *pb.BackupRecord) bool {
 		mistake = atMs(r.TimeMs)
 		return !r.Deleted
 	}))

@@ -122,7 +122,8 @@ func (r *recording) scan(o Options) error {
 	}
 	var mu sync.Mutex
 	base, m := chunk{file: file{Kind: kindBase}}, &r.manifest
-	err := r.cluster.Client.BackupScan(r.ctx, cmp.Or(o.Parallel, DefaultParallel), func(p *pb.BackupScanResponse) error {
+	parallel := cmp.Or(o.Parallel, DefaultParallel)
+	err := r.cluster.Client.BackupScan(r.ctx, parallel, func(p *pb.BackupScanResponse) error {
 		mu.Lock()
 		defer mu.Unlock()
 		base.data = append(base.data, p.GetRecords()...)

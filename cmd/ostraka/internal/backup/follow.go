@@ -24,8 +24,8 @@ type FollowOptions struct {
 }
 
 const (
-	// stepTimeout bounds each wait for the cluster before a commit. One shard without a leader must not keep the changes
-	// of the others out of the backup.
+	// stepTimeout bounds each wait for the cluster before a commit. One shard without a leader must not keep the
+	// changes of the others out of the backup.
 	stepTimeout = 5 * time.Second
 	// stopTimeout bounds the last commit.
 	stopTimeout = 25 * time.Second

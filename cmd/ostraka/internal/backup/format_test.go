@@ -149,7 +149,8 @@ func TestIndexesKeepTheManifestSmall(t *testing.T) {
 	m := forge(t, target, spanning(atMs(100), atMs(200)), nil, changes...)
 	items := must(restorable(t, target, time.Time{}))
 	if len(m.Files) != 6 || len(items) != len(changes)+1 || string(items["last"].Value) != fmt.Sprint(len(changes)-1) {
-		t.Errorf("the manifest lists %d files; %d keys, the last change is %q", len(m.Files), len(items), items["last"].Value)
+		t.Errorf("the manifest lists %d files; %d keys, the last change is %q", len(m.Files), len(items),
+			items["last"].Value)
 	}
 	lost := []string{m.Indexes[0].Name, m.Files[0].Name}
 	for _, name := range lost {

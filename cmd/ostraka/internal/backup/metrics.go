@@ -20,7 +20,8 @@ func (f *Follower) ServeMetrics(w http.ResponseWriter, _ *http.Request) {
 			f.Lag().Seconds()},
 		{"ostraka_backup_changes_total", "counter", "Changes of keys that were stored.", float64(f.changes.Load())},
 		{"ostraka_backup_bases_total", "counter", "Bases that were completed.", float64(f.bases.Load())},
-		{"ostraka_backup_errors_total", "counter", "Failures of the cluster or the target.", float64(f.failures.Load())},
+		{"ostraka_backup_errors_total", "counter", "Failures of the cluster or the target.",
+			float64(f.failures.Load())},
 	} {
 		fmt.Fprintf(w, "# HELP %[1]s %[2]s\n# TYPE %[1]s %[3]s\n%[1]s %[4]g\n", m.name, m.help, m.kind, m.value)
 	}

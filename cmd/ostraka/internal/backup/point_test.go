@@ -30,7 +30,7 @@ func TestItemsAgainstAMap(t *testing.T) {
 	for seed := range uint64(3) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		state := make(map[string]*pb.BackupRecord)
-		name := func(i int) string { return fmt.Sprintf("{%d}%d", i/2, i%2) } // an odd key may be attached to an even one
+		name := func(i int) string { return fmt.Sprintf("{%d}%d", i/2, i%2) } // an even key may be a lease
 		for i := range keys {
 			state[name(i)] = set(name(i), "old", 0)
 		}
@@ -64,7 +64,8 @@ func TestItemsAgainstAMap(t *testing.T) {
 				p := must(Select(t.Context(), target, "", atMs(until)))
 				p.indexKeysMax = indexKeys
 				if got := valuesOf(must(itemsOf(t, p))); !maps.Equal(got, wantBefore[until]) {
-					t.Fatalf("seed %d, until %d, %d keys:\n got %v\nwant %v", seed, until, indexKeys, got, wantBefore[until])
+					t.Fatalf("seed %d, until %d, %d keys:\n got %v\nwant %v", seed, until, indexKeys, got,
+						wantBefore[until])
 				}
 			}
 		}

@@ -45,7 +45,8 @@ func startSeaweedFS(t *testing.T) map[string]string {
 			listeners = append(listeners, l)
 			port := l.Addr().(*net.TCPAddr).Port
 			args = append(args, fmt.Sprintf("-%s.%s=%d", service, flag, port))
-			t.Cleanup(func() { os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port)) }) // no flag moves it
+			socket := fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%d.sock", service, port) // no flag moves it
+			t.Cleanup(func() { os.Remove(socket) })
 		}
 	}
 	for _, l := range listeners {
@@ -137,7 +138,8 @@ func TestS3Settings(t *testing.T) {
 		{"s3://bucket", env{"AWS_PROFILE": "work"}, "=FILE/"},
 		{"s3://bucket", env{"AWS_PROFILE": "work"}, "/north/s3/"},
 		{"s3://bucket", env{"AWS_PROFILE": "work", "AWS_REGION": "south"}, "/south/s3/"},
-		{"s3://bucket", env{"AWS_PROFILE": "work", "AWS_ACCESS_KEY_ID": "ENV\n", "AWS_SECRET_ACCESS_KEY": "s"}, "=ENV/"},
+		{"s3://bucket", env{"AWS_PROFILE": "work", "AWS_ACCESS_KEY_ID": "ENV\n", "AWS_SECRET_ACCESS_KEY": "s"},
+			"=ENV/"},
 		{"s3://bucket", env{"AWS_ACCESS_KEY_ID": "ENV", "AWS_SECRET_ACCESS_KEY": "s"}, "no S3 endpoint"},
 		{"s3://bucket", env{"AWS_ENDPOINT_URL": server.URL}, "no S3 credentials"},
 		{"s3://bucket", env{"AWS_ENDPOINT_URL": server.URL, "AWS_PROFILE": "sso"}, "no S3 credentials"},
