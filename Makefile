@@ -40,6 +40,11 @@ cross: ## compile the binary and clienttest for macOS and arm64, and the client 
 	GOOS=linux GOARCH=arm64 $(CROSS) ./cmd/ostraka ./client/clienttest
 	GOOS=windows GOARCH=amd64 $(CROSS) ./client
 
+CONSOLE_PORT ?= 17400
+console-screenshot: build ## remake docs/console.png from a cluster under load; needs Node.js and Chromium (90 s)
+	cd server/internal/console/browsertest && npm ci --ignore-scripts && \
+		node screenshot.js $(CURDIR)/ostraka "$$(command -v chromium)" $(CONSOLE_PORT) $(CURDIR)/docs/console.png
+
 test: ## run all tests, including those with real processes
 	$(GOTEST) -timeout 20m ./...
 

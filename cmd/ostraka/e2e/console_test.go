@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -29,7 +30,8 @@ func TestConsoleInChromium(t *testing.T) {
 		t.Skip("needs `npm ci` in server/internal/console/browsertest")
 	}
 	t.Parallel()
-	ctx := testContext(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*patience) // each of its many steps may need patience
+	defer cancel()
 	c, err := cluster.Blank(ctx, cluster.Options{Binary: binary, Dir: t.TempDir(), HTTP: true})
 	if err != nil {
 		t.Fatal(err)
@@ -55,4 +57,6 @@ func TestConsoleInChromium(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Logf("the script and what it started took %v of CPU",
+		script.ProcessState.UserTime()+script.ProcessState.SystemTime())
 }

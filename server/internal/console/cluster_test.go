@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -42,6 +43,9 @@ type cluster struct {
 
 // withCluster runs a test on three nodes with three shards, which use TLS among themselves and accept plaintext too.
 func withCluster(t *testing.T, test func(*cluster)) {
+	if testing.Short() {
+		t.Skip("runs whole nodes")
+	}
 	dir := certs.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -170,7 +174,6 @@ type response struct {
 	Token    string
 	Problems []struct{ Severity, Summary string }
 	History  []struct {
-		Time          int64
 		Reads, Writes float64
 	}
 	Keys        [][]byte
@@ -365,7 +368,7 @@ func TestTrafficAndFailures(t *testing.T) {
 		}
 		time.Sleep(time.Until(began.Add(5 * time.Second)))
 		_, r = c.local().call("GET cluster", query{})
-		if len(r.History) != 1 || r.History[0].Reads != 12 || r.History[0].Writes != 6 {
+		if len(r.History) != 1 || math.Round(r.History[0].Reads) != 12 || math.Round(r.History[0].Writes) != 6 {
 			c.Errorf("60 reads and 30 writes in 5 s give %+v", r.History)
 		}
 

@@ -12,8 +12,8 @@
 // The API is private to the page. Keys travel in the bodies of requests, which keeps them out of proxies' logs.
 //
 // What describes the cluster is fetched by the node itself, only while a page asks, and shared among all pages that
-// have the monitor right. Keys and values are read as the caller, through the same service as gRPC requests. The package
-// starts no goroutine.
+// have the monitor right. Keys and values are read as the caller, through the same service as gRPC requests. The
+// package starts no goroutine.
 package console
 
 import (

@@ -55,7 +55,7 @@ function render() {
   if (data[current?.sources[0]]) current.view.update(data);
   const status = data.cluster?.status;
   patch($('footer'), session && `Served by node ${session.node}`,
-    status?.clusterId && ` · cluster ${status.clusterId} · epoch ${status.epoch} · format level ${status.formatLevel}`);
+    status?.clusterId && ` · cluster ${status.clusterId} · format level ${status.formatLevel}`);
   renderFreshness();
 }
 
@@ -88,7 +88,7 @@ function signInForm() {
   const password = html('input', { type: 'password', autocomplete: 'current-password', required: true });
   const refusal = html('div', { role: 'alert' });
   const form = html('form', { class: 'card sign-in' }, html('h1', {}, 'Sign in'),
-    html('p', { class: 'note' }, 'You see what your roles allow.'),
+    html('p', { class: 'note' }, 'Use your Ostraka password, or a client certificate in the browser.'),
     html('label', {}, 'User', user), html('label', {}, 'Password', password), refusal,
     html('button', { class: 'primary' }, 'Sign in'));
   form.onsubmit = event => {
@@ -107,9 +107,10 @@ function signInForm() {
 async function refresh() {
   try {
     setSession(await call('session'));
-    const into = data;
-    for (const [i, source] of current.sources.entries()) {
-      into[source] = await call(source).catch(error => { if (i === 0) throw error; });
+    const into = data, { sources } = current;
+    // The node takes samples of traffic only while it is asked for the cluster, so every page asks.
+    for (const source of new Set(session.refusals.monitor ? sources : [...sources, 'cluster'])) {
+      into[source] = await call(source).catch(error => { if (source === sources[0]) throw error; });
       failure = undefined;
       render();
     }

@@ -4,6 +4,7 @@ import { cursor, html, patch, svg } from './dom.js';
 import { clock } from './format.js';
 
 const height = 168, left = 54, right = 14, top = 8, bottom = 24;
+const tickSteps = [10, 20, 30, 60, 120, 180, 300].map(seconds => seconds * 1000);
 
 // axisStep returns a round number of which four reach max.
 function axisStep(max) {
@@ -37,7 +38,7 @@ export function lineChart(title, series, format, axisMin) {
     const step = axisStep(Math.max(axisMin, ...points.flatMap(p => series.map(s => s.of(p) ?? 0))));
     const y = value => top + (height - top - bottom) * (1 - value / (4 * step));
     const picked = points.find(p => p.time === cursorTime), shown = picked ?? points.at(-1);
-    const tick = span / (width < 420 ? 2.5 : 5), times = [];
+    const tick = tickSteps.find(ms => x(end) - x(end - ms) >= 72) ?? span, times = [];
     for (let t = Math.ceil((end - span) / tick) * tick; x(t) < width - 28; t += tick) times.push(t);
     patch(plot,
       [0, 1, 2, 3, 4].map(i => [
@@ -46,7 +47,9 @@ export function lineChart(title, series, format, axisMin) {
       times.map(t => svg('text', { x: x(t), y: height - 5, 'text-anchor': 'middle' }, clock(t))),
       series.toReversed().map(s => svg('path', { class: `line ${s.class}`, d: path(s, y) })),
       picked && svg('path', { class: 'cursor', d: `M${x(picked.time)} ${top}V${height - bottom}` }),
-      points.length === 0 && svg('text', { x: width / 2, y: y(2.4 * step), 'text-anchor': 'middle' }, 'No samples yet'));
+      !points.some(p => series.some(s => s.of(p) !== undefined)) && svg('text',
+        { x: x(end - span / 2), y: y(2.4 * step), 'text-anchor': 'middle' },
+        points.length ? 'No operations' : 'Taking samples…'));
     legend.ariaLive = picked ? 'polite' : 'off';
     patch(legend,
       series.map(s => html('span', {}, html('i', { class: s.class }), s.label, ' ',

@@ -16,7 +16,7 @@ const keyLink = (key, state = {}) => html('a',
 const failure = error => html('div', { class: 'notice warning', role: 'alert' }, withCode(error.message));
 
 export function hotKeysPage() {
-  const body = html('div', { class: 'pair' });
+  const body = html('div', { class: 'pair hot-keys' });
   const keyTable = (keys, columns, none) => keys.length === 0 ? empty(none) :
     table([['Key', k => keyLink(k.key), 'title grow'], ['Shard', k => String(k.shard), 'number'],
       ['Slot', k => String(k.slot), 'number'], ...columns], keys);

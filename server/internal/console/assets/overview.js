@@ -41,15 +41,16 @@ function nodeTable({ status, nodeRates }) {
   const memory = n => Number(n.memoryLimitBytes) === 0 ? bytes(n.memoryBytes) :
     [`${bytes(n.memoryBytes)} of ${bytes(n.memoryLimitBytes)}`, meter(n.memoryBytes / n.memoryLimitBytes, 'Memory')];
   return table([
-    ['Node', n => [html('b', {}, n.id), n.id === status.metaLeader && html('small', {}, ' meta leader')], 'title'],
-    ['State', n => [badge(stateTones[n.state] ?? 'warning', n.state), n.leaving && badge('warning', 'leaving')]],
+    ['Node', n => [html('b', {}, n.id), n.id === status.metaLeader && html('small', {}, ' meta leader')], 'title half'],
+    ['State', n => [badge(stateTones[n.state] ?? 'warning', n.state), n.leaving && badge('warning', 'leaving')],
+      'title half state'],
     ['Address', n => n.address, 'wide'],
     ...status.nodes.some(n => n.zone) ? [['Zone', n => n.zone || '–']] : [],
     ['Replicas', n => integer(held(n)), 'number'],
     ['Leaders', n => integer(status.shards.filter(s => s.leader === n.id).length), 'number'],
-    ['Operations/s', n => Object.hasOwn(nodeRates, n.id) ? compact(nodeRates[n.id]) : '–', 'number'],
+    ['Ops/s', n => Object.hasOwn(nodeRates, n.id) ? compact(nodeRates[n.id]) : '–', 'number'],
     ['Memory', known(memory), 'number'],
-    ['Build', known(n => html('span', { class: 'clip', title: n.build }, n.build)), 'wide'],
+    ['Build', known(n => html('span', { class: 'clip', title: n.build }, n.build)), 'build'],
   ], status.nodes);
 }
 

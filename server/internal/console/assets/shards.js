@@ -43,7 +43,7 @@ export function shardsPage() {
       patch(slotsNote, incomplete(usage?.silent));
       slots.update(cluster.status.shards, usage);
       patch(tables, card('Shards', null, shardTable(cluster.status.shards, usage)),
-        html('div', { class: 'pair short' },
+        html('div', { class: 'pair' },
           card('Hottest slots', 'Estimated from samples', slotTable(usage?.hottest, [
             ['Reads/s', s => compact(s.reads), 'number'], ['Writes/s', s => compact(s.writes), 'number'],
           ], 'No slot was used in the last seconds.')),

@@ -24,15 +24,15 @@ try {
   await ostraka('import - --format jsonl', records(Array.from({ length: 30_000 },
     (_, i) => [`{tenant-${Math.floor(600 * (i / 30_000) ** 1.6)}}/order/${i}`, 'x'.repeat(300)])));
   await ostraka('cluster set bandwidth 256KiB');
-  load('--duration 2m --rate 3000 --writes 0.3 --keys 100000');
-  load('--duration 2m --rate 800 --writes 0.1 --keys 12');
+  load('--duration 2m --rate 2000 --writes 0.3 --keys 20000');
+  load('--duration 2m --rate 400 --writes 0.1 --keys 12');
   await sleep(6000);
 
   browser = await launch(chromium);
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
   await page.goto(`http://${nodes[0].http}/`);
   await sleep(18_000);
-  load('--duration 16s --rate 3000 --writes 0.7 --keys 1000');
+  load('--duration 16s --rate 1500 --writes 0.7 --keys 1000');
   await sleep(32_000);
   await ostraka('cluster reshard --shards 9 --no-wait');
   await sleep(14_000);

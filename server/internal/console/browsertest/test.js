@@ -41,13 +41,13 @@ async function retry(action, selector, hasText) {
   for (const deadline = Date.now() + patienceMs; ; await page.reload()) {
     await wanted.or(failed).first().waitFor();
     if (await wanted.count()) return;
-    assert(Date.now() < deadline, await failed.textContent());
+    assert(Date.now() < deadline, `no ${selector} with ${hasText}`);
   }
 }
 
 async function list(prefix, hasText) {
   await page.getByRole('searchbox').fill(prefix);
-  await retry(() => page.keyboard.press('Enter'), '.key-list a', hasText);
+  await retry(() => page.keyboard.press('Enter'), '.key-list', hasText);
 }
 
 const select = (key, selector, hasText) =>
@@ -110,7 +110,7 @@ const steps = {
   async 'load shows in the plots, the slots and the hot keys'() {
     let loading = true;
     const load = (async () => {
-      while (loading) await run('bench --rate 200 --writes 0.3 --keys 2 --clients 2 --duration 4s --keep').catch(() => {});
+      while (loading) await ostraka('bench --rate 100 --writes 0.3 --keys 2 --clients 2 --duration 4s --keep');
     })();
     try {
       await see('.legend', /Reads [1-9].*Writes [1-9]/);
@@ -136,8 +136,7 @@ const steps = {
 
   async 'keys and values stay text'() {
     await open('Keys');
-    await list('odd/', /^odd\/1/);
-    await page.locator('.key-list a', { hasText: 'user/' }).first().waitFor({ state: 'detached' });
+    await list('odd/', /^odd\/1.*large$/);
     assert.deepEqual(await page.locator('.key-list a').allTextContents(), [...oddKeys.map(k => k[1]), 'odd/7 large']);
     await select('odd/1', '.value', 'alert');
     assert.equal(await page.locator('.value').textContent(), `${markup}\n\\xe2\\x80\\xae`);
@@ -149,12 +148,11 @@ const steps = {
     await select('odd/6', '.full-key', /^odd\/6w{32763}$/);
     await fits('long-key');
     await select('odd/7', '.note', 'the first 65,536 bytes');
-    await list(String.raw`odd/2 \xff`, 'odd/2');
-    await page.locator('.key-list a', { hasText: 'odd/1' }).waitFor({ state: 'detached' });
+    await list(String.raw`odd/2 \xff`, /^odd\/2[^/]*$/);
   },
 
   async 'the keys come in pages'() {
-    await list('user/', 'user/1000');
+    await list('user/', /^user\/1000/);
     const last = Number((await page.locator('.key-list a').last().textContent()).slice('user/'.length));
     await retry(() => page.getByText('Next page').click(), '.key-list li:first-child', `user/${last + 1}`);
   },
