@@ -40,6 +40,9 @@ type Config struct {
 	// Join are addresses of nodes of a running cluster. A blank node asks them to add it, until it is a member. For a
 	// member they count as Peers.
 	Join []string
+	// RejoinIfRemoved makes a node that starts after its removal from the cluster delete its data and Join again. If it
+	// learns of the removal only then, Run fails, and the next start does that.
+	RejoinIfRemoved bool
 	// Zone is the node's failure domain; a shard's replicas are spread over zones. Empty: the zone that the cluster has
 	// recorded for the node, if any.
 	Zone string
@@ -149,6 +152,9 @@ func (c Config) withDefaults() (Config, error) {
 	if c.BootstrapExpect > 1 && len(c.Peers) == 0 {
 		return c, fmt.Errorf("%w: bootstrap-expect %d needs --peers with the addresses of the other nodes", ErrConfig,
 			c.BootstrapExpect)
+	}
+	if c.RejoinIfRemoved && len(c.Join) == 0 {
+		return c, fmt.Errorf("%w: rejoin-if-removed needs --join", ErrConfig)
 	}
 	for _, p := range c.Join {
 		if err := identity.CheckReachable("join", p); err != nil {

@@ -57,6 +57,8 @@ type Node struct {
 	admin *admin.Service
 	// background joins the goroutines that serve.
 	background sync.WaitGroup
+
+	supervision supervision
 }
 
 // New checks the configuration and reads the certificates. Run opens everything else.
@@ -66,6 +68,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{cfg: full, health: newHealthService()}
+	n.supervision.started, n.supervision.restart = make(chan struct{}), make(chan struct{})
 	n.control = control.New(n.controlConfig())
 	n.passwords = password.NewVerifier(password.Config{})
 	n.jobs = jobs.New(n.control, full.Logger)
@@ -89,8 +92,8 @@ func (n *Node) controlConfig() control.Config {
 			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax,
 			OnMove: func(r raftfsm.MoveResult, fenced time.Duration) { n.metrics.moveEnded(r, fenced) }},
 		OnResize:    n.reserveDescriptors,
-		OnRemoved:   func() { n.kv.DrainRemoved() },
-		OnReadiness: n.health.report,
+		OnRemoved:   n.onRemoved,
+		OnReadiness: n.onReadiness,
 	}
 }
 
@@ -115,9 +118,13 @@ func (n *Node) Run(ctx context.Context) (failed error) {
 		return err
 	}
 	defer func() { failed = errors.Join(failed, n.audit.Close()) }()
+	if err := n.resetIfRemoved(); err != nil {
+		return err
+	}
 	if err := n.control.Open(ctx); err != nil {
 		return err
 	}
+	n.supervision.resuming.Store(n.cfg.RejoinIfRemoved && n.control.ClusterID() != "")
 	defer n.background.Wait()
 	defer func() { failed = errors.Join(failed, n.control.Close()) }()
 	return n.serve(ctx)
@@ -157,12 +164,16 @@ func (n *Node) serve(ctx context.Context) error {
 		grpcServer.Stop()
 		return errors.Join(err, n.control.StopReplicas())
 	}
+	close(n.supervision.started)
 	jobsCtx, stopJobs := context.WithCancel(ctx)
 	defer stopJobs()
 	n.background.Go(func() { n.jobs.Run(jobsCtx) })
 	n.background.Go(func() { n.followCertificates(jobsCtx) })
 	select {
 	case <-ctx.Done():
+	case <-n.supervision.restart:
+		n.drain(grpcServer)
+		return errors.Join(errRemovedWhileDown, n.control.StopReplicas())
 	case err := <-served:
 		return errors.Join(fmt.Errorf("serving: %w", err), n.control.StopReplicas())
 	}

@@ -1,6 +1,9 @@
 package main
 
 import (
+	"context"
+	"sync"
+
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -64,7 +67,12 @@ func (a *app) serverCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return node.Run(cmd.Context())
+		ctx, stop := context.WithCancel(cmd.Context())
+		var notifier sync.WaitGroup
+		defer notifier.Wait()
+		defer stop()
+		notifier.Go(func() { notifySystemd(ctx, node, cfg.Logger) })
+		return node.Run(ctx)
 	}
 	return cmd
 }
@@ -82,6 +90,8 @@ func serverFlags(flags *pflag.FlagSet, cfg *server.Config) {
 		"once all of them run with this flag and are at least this many; ignored by a member")
 	flags.StringSliceVar(&cfg.Join, "join", nil,
 		"`addresses` of nodes of a running cluster; a new node asks them to add it")
+	flags.BoolVar(&cfg.RejoinIfRemoved, "rejoin-if-removed", false,
+		"if the node was removed from its cluster before this start, delete its data and --join again")
 	flags.StringVar(&cfg.Zone, "zone", "", "`name` of the node's failure domain")
 	flags.StringVar(&cfg.HTTPListen, "http-listen", "", "`host:port` to serve the console, /metrics and probes on")
 	flags.StringSliceVar(&cfg.ConsoleHosts, "console-hosts", nil,
