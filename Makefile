@@ -31,6 +31,17 @@ build: ## build ./ostraka
 run: build ## run a three-node cluster on this machine; Ctrl-C stops it
 	./ostraka dev --data-dir data/dev
 
+DIST ?= $(CURDIR)/data/dist
+PLATFORMS ?=
+dist: ## build archives, packages and images into data/dist: PLATFORMS=linux/amd64 (all)
+	rm -f $(DIST)/ostraka[_-]* $(DIST)/SHA256SUMS
+	CGO_ENABLED=0 go run -C deploy/dist -trimpath . -root $(CURDIR) -out $(abspath $(DIST)) -platforms '$(PLATFORMS)'
+
+check-dist: ## build a release for this machine, and run its archive, packages, image, compose file and chart
+	cd deploy/dist && $(GOTEST) -vet=all . && go mod tidy -diff
+	$(MAKE) --no-print-directory dist DIST=$(BIN)/dist PLATFORMS=$$(go env GOOS)/$$(go env GOARCH)
+	OSTRAKA_TEST_DIST=$(BIN)/dist $(GOTEST) -parallel 4 ./deploy
+
 # Only to see that they compile, which is quicker without optimization.
 CROSS := CGO_ENABLED=0 go build -trimpath -gcflags 'all=-N -l -dwarf=false'
 

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+)
+
+// The tests of the parent folder run what a real release holds.
+
+func smallRelease(t *testing.T) (*release, []file) {
+	r := &release{root: "../..", work: t.TempDir(), version: "v1.2.3-rc.1+dirty", commit: "abc", time: time.Unix(1e9, 0)}
+	return r, []file{{name: "bin/ostraka", mode: 0o755, data: []byte("binary")}, regular(zshCompletion, []byte("text"))}
+}
+
+func TestArtifactsAreReproducible(t *testing.T) {
+	build := func() (all []artifact) {
+		r, files := smallRelease(t)
+		for _, maker := range []func(platform, []file) (artifact, error){r.archive, r.deb, r.rpm, r.image} {
+			a, err := maker(platform{"linux", "arm64"}, files)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, a)
+		}
+		return all
+	}
+	first := build()
+	time.Sleep(time.Second) // these formats store times in seconds
+	for i, second := range build() {
+		if !bytes.Equal(first[i].data, second.data) {
+			t.Errorf("%s differs between two builds", second.name)
+		}
+	}
+}
+
+func TestImageIsValidInBothFormats(t *testing.T) {
+	r, files := smallRelease(t)
+	a, err := r.image(platform{"linux", "arm64"}, files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	docker, err := tarball.Image(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(a.data)), nil }, nil)
+	if err == nil {
+		err = validate.Image(docker)
+	}
+	if err != nil {
+		t.Errorf("as a Docker archive: %v", err)
+	}
+	untar := exec.Command("tar", "-xf", "-")
+	untar.Dir, untar.Stdin = t.TempDir(), bytes.NewReader(a.data)
+	if err := untar.Run(); err != nil {
+		t.Fatal(err)
+	}
+	index, err := layout.ImageIndexFromPath(untar.Dir)
+	if err == nil {
+		err = validate.Index(index)
+	}
+	if err != nil {
+		t.Errorf("as an OCI layout: %v", err)
+	}
+}
