@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/proto/certs"
@@ -33,6 +34,7 @@ func newSecurity(dir string, addresses []string) (*security, error) {
 		host, _, _ := net.SplitHostPort(address)
 		s.hosts = append(s.hosts, host)
 	}
+	s.hosts = slices.Compact(s.hosts)
 	if err := s.dir.Ensure(nil, nil, []string{Root, LoadUser}); err != nil {
 		return nil, err
 	}

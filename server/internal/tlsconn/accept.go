@@ -75,8 +75,8 @@ func (c *conn) handshake(p protocol) error {
 	case err != nil: // a port scan or a TCP probe
 		return err
 	case first == tlsHandshakeRecord:
-		if err = c.handshakeTLS(p); err == nil {
-			return nil
+		if err = c.handshakeTLS(p); err == nil || abandoned(err) {
+			return err
 		}
 	case cfg.Mode != Require:
 		return nil
@@ -94,6 +94,13 @@ func (c *conn) handshake(p protocol) error {
 	_ = c.raw.SetDeadline(time.Now().Add(lingerTimeout)) // if it fails, so does the read
 	_, _ = io.Copy(io.Discard, rest)
 	return err
+}
+
+// abandoned reports whether a handshake ended because its connection did, as when a client cancels a dial.
+func abandoned(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && (op.Op == "read" || op.Op == "write") ||
+		errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
 func (c *conn) handshakeTLS(p protocol) error {
@@ -116,7 +123,7 @@ func (c *conn) handshakeTLS(p protocol) error {
 		SessionTicketsDisabled:      true, // connections are long-lived
 		DynamicRecordSizingDisabled: true,
 	})
-	if err := c.raw.handshake(e.cpu, secured.Handshake); err != nil {
+	if err := c.raw.handshake(&e.cpu, secured.Handshake); err != nil {
 		return err
 	}
 	c.peer.TLS, c.peer.Node, c.peer.User = true, subject.Node, subject.User

@@ -35,8 +35,9 @@ type boundedConn struct {
 	left int
 	// peeked is the first byte, until it is read again.
 	peeked []byte
-	// cpu is set during the TLS handshake, which holds a place in it except while it waits for the network.
-	cpu chan struct{}
+	// cpu is set during the TLS handshake, which needs a turn to compute what follows from each read.
+	cpu     *turns
+	hasTurn bool
 }
 
 func newBoundedConn(inner net.Conn) *boundedConn {
@@ -66,12 +67,11 @@ func (c *boundedConn) peek() (byte, error) {
 	}
 }
 
-// handshake runs a TLS handshake over the connection, taking turns with others for the places in cpu.
-func (c *boundedConn) handshake(cpu chan struct{}, run func() error) error {
+// handshake runs a TLS handshake over the connection, taking turns with others to compute.
+func (c *boundedConn) handshake(cpu *turns, run func() error) error {
 	c.cpu, c.left = cpu, handshakeBytesMax
-	cpu <- struct{}{}
 	err := run()
-	<-cpu
+	c.endTurn()
 	c.cpu, c.left = nil, loginBytesMax
 	return err
 }
@@ -92,31 +92,28 @@ func (c *boundedConn) Read(p []byte) (int, error) {
 		<-c.settled
 		return c.Conn.Read(p)
 	}
-	n, err := c.transfer(c.Conn.Read, p[:min(len(p), c.left)])
+	c.endTurn()
+	n, err := c.Conn.Read(p[:min(len(p), c.left)])
 	c.left -= n
+	if c.cpu != nil && n > 0 {
+		if c.hasTurn = c.cpu.acquire(c.settled); !c.hasTurn {
+			return 0, net.ErrClosed
+		}
+	}
 	return n, err
 }
 
 func (c *boundedConn) Write(p []byte) (int, error) {
-	if c.admitted.Load() {
-		return c.Conn.Write(p)
+	if c.cpu != nil { // the write may block, and what the handshake sends has been computed
+		c.endTurn()
 	}
-	return c.transfer(c.Conn.Write, p)
+	return c.Conn.Write(p)
 }
 
-// transfer reads or writes without holding a place in cpu.
-func (c *boundedConn) transfer(io func([]byte) (int, error), p []byte) (int, error) {
-	if c.cpu == nil {
-		return io(p)
-	}
-	<-c.cpu
-	n, err := io(p)
-	c.cpu <- struct{}{}
-	select {
-	case <-c.settled: // it timed out or was evicted while it waited for its turn
-		return 0, net.ErrClosed
-	default:
-		return n, err
+func (c *boundedConn) endTurn() {
+	if c.hasTurn {
+		c.hasTurn = false
+		c.cpu.release()
 	}
 }
 

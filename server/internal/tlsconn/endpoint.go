@@ -32,15 +32,15 @@ type Config struct {
 	Source *certs.Source
 	// NeedsLogin reports whether a new gRPC connection that is not a node's stays bounded until Peer.Admit.
 	NeedsLogin func() bool
-	// Refused is told of each connection that spoke, but did not get through its handshake.
+	// Refused is told of each handshake that one end refused, but not of those that were abandoned.
 	Refused func(from net.Addr, why error)
 }
 
 // Endpoint is a node's end of all its connections. It is safe for concurrent use.
 type Endpoint struct {
 	cfg Config
-	// cpu has a place for each handshake that may compute at once, so that a flood leaves cores for requests.
-	cpu chan struct{}
+	// cpu bounds the handshakes that compute at once, so that a flood leaves cores for requests.
+	cpu turns
 	// stopping ends with Stop.
 	stopping context.Context
 	stop     context.CancelFunc
@@ -52,7 +52,7 @@ type Endpoint struct {
 
 // New returns an Endpoint.
 func New(cfg Config) *Endpoint {
-	e := &Endpoint{cfg: cfg, cpu: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+	e := &Endpoint{cfg: cfg, cpu: turns{free: max(1, runtime.GOMAXPROCS(0)/2)},
 		certified: make(map[*conn]struct{})}
 	e.stopping, e.stop = context.WithCancel(context.Background())
 	return e

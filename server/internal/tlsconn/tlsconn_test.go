@@ -181,10 +181,10 @@ func TestStalledHandshakesDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, Require)
 		var stalled sync.WaitGroup
-		for range cap(f.cpu) + 1 {
+		for range f.cpu.free + 1 {
 			stalled.Go(func() {
 				near, far := net.Pipe()
-				go far.Write([]byte{tlsHandshakeRecord})
+				go far.Write([]byte{tlsHandshakeRecord, 3})
 				f.Credentials().ServerHandshake(near)
 			})
 			time.Sleep(time.Millisecond)
@@ -197,6 +197,28 @@ func TestStalledHandshakesDelayNobody(t *testing.T) {
 		stalled.Wait()
 		if waited := time.Since(began); waited > 0 {
 			t.Errorf("stopping took %s", waited)
+		}
+	})
+}
+
+func TestNewestHandshakeComputesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cpu, cancel, served := new(turns), make(chan struct{}), make(chan int, 4)
+		for i, until := range []chan struct{}{nil, nil, cancel, nil} {
+			go func() {
+				if cpu.acquire(until) {
+					served <- i
+					cpu.release()
+				}
+			}()
+			synctest.Wait()
+		}
+		close(cancel)
+		synctest.Wait()
+		cpu.release()
+		synctest.Wait()
+		if got := [...]int{<-served, <-served, <-served}; got != [...]int{3, 1, 0} || cpu.free != 1 {
+			t.Errorf("served %v, with %d turns free", got, cpu.free)
 		}
 	})
 }
