@@ -345,6 +345,8 @@ func explained(kind error, d *ostrakapb.ErrorDetail) error {
 	message := cmp.Or(d.GetMessage(), d.GetReason().String())
 	if first, rest, ok := strings.Cut(message, ": "); ok && strings.HasSuffix(kind.Error(), first) {
 		message = rest
+	} else if _, rest, ok := strings.Cut(message, ": "+kind.Error()+": "); ok && isAccessError(kind) {
+		message = rest // which shard has refused does not matter
 	}
 	return fmt.Errorf("%w: %s", kind, message)
 }

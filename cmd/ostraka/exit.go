@@ -41,7 +41,7 @@ var exits = []struct {
 		"check `ostraka cluster status`, then import again, with --resume if that is offered above"},
 	{client.ErrOutcomeUnknown, exitOutcomeUnknown, "the write may have been applied: read the key before you retry"},
 	{client.ErrUnauthenticated, exitError,
-		"use a certificate (--certs-dir DIR --user NAME) or a password (--user NAME, with OSTRAKA_PASSWORD set)"},
+		"check --user, and its certificate (--certs-dir) or password (OSTRAKA_PASSWORD)"},
 	{client.ErrPermissionDenied, exitError,
 		"use another --user, or ask an administrator for a role that allows this (`ostraka role --help`)"},
 	{client.ErrWrongCluster, exitError,
