@@ -47,8 +47,12 @@ Exits with 1 if a finding is critical or a warning, and with 5 if no node answer
 			findings = doctor.Examine(reports)
 		case cmd.Context().Err() == nil && (errors.Is(err, client.ErrNoEndpoint) || errors.Is(err, client.ErrUnavailable)):
 			code = exitUnavailable
-			findings = []doctor.Finding{{Severity: doctor.Critical, Check: "endpoints", Problem: oneLine(err),
-				Action: "start the nodes, or name other nodes of the cluster with --endpoints"}}
+			action := "start the nodes, or name other nodes of the cluster with --endpoints"
+			if errors.Is(err, client.ErrTLS) {
+				code, action = exitError, "check --certs-dir or --ca-cert, and the dates in `ostraka cert list`"
+			}
+			findings = []doctor.Finding{{Severity: doctor.Critical, Check: "endpoints", Action: action,
+				Problem: strings.TrimPrefix(oneLine(err), "status: ")}}
 		default:
 			return err
 		}
