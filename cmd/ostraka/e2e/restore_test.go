@@ -146,7 +146,13 @@ func TestRestoreUntilJustBeforeAMistake(t *testing.T) {
 
 	// Into the cluster itself: the wrong value is replaced, by a version that does not go back.
 	wrong := dump(t, from)["key4"]
+	watch, err := from.Watch(ctx, client.KeyRange{})
+	must(t, err)
+	defer watch.Close()
 	succeed(t, source, "backup", "restore", dir, "--until", until, "--force")
+	if change, err := watch.Next(ctx); !errors.Is(err, client.ErrCompacted) {
+		t.Errorf("a watch is not told that it missed the restore: %+v, %v", change, err)
+	}
 	got := dump(t, from)
 	mended := want["key4"]
 	mended.version = max(got["key4"].version, wrong.version+1)
