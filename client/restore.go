@@ -127,7 +127,8 @@ type UnfinishedRestore struct {
 // returns the record as it is afterwards. With zero arguments it only reads.
 //
 // Errors: [ErrUnsupported] below format level 4, [ErrUnavailable], [ErrOutcomeUnknown]. It is safe to repeat.
-func (a *Admin) SwapRestore(ctx context.Context, expectedFloor uint64, next UnfinishedRestore) (UnfinishedRestore, error) {
+func (a *Admin) SwapRestore(ctx context.Context, expectedFloor uint64,
+	next UnfinishedRestore) (UnfinishedRestore, error) {
 	req := &ostrakapb.SwapRestoreRequest{ExpectedFloor: expectedFloor, Next: &ostrakapb.UnfinishedRestore{
 		Floor: next.Floor, Backup: next.Backup, Point: next.Point, Request: next.Request, Done: next.Done}}
 	changes := expectedFloor != 0 || next.Floor != 0

@@ -18,7 +18,9 @@ func TestRestore(t *testing.T) {
 	s := store.New(store.DefaultLimits())
 	s.Own(1)
 	s.SetTime(100)
-	set := func(key string) *store.Op { return &store.Op{Kind: store.OpSet, Key: []byte(key), Value: []byte("own")} }
+	set := func(key string) *store.Op {
+		return &store.Op{Kind: store.OpSet, Key: []byte(key), Value: []byte("own")}
+	}
 	for _, step := range []struct {
 		name      string
 		op        *store.Op
@@ -76,7 +78,8 @@ func TestRestoreIsNotSeenByEarlierViews(t *testing.T) {
 	if err = errors.Join(err, view.Check()); err != nil || keys != "a" {
 		t.Errorf("the snapshot has keys %q: %v", keys, err)
 	}
-	if _, err := scan.Scan(10, func(_, _ []byte, _ store.Meta) bool { return true }); !errors.Is(err, store.ErrViewBroken) {
+	_, err = scan.Scan(10, func(_, _ []byte, _ store.Meta) bool { return true })
+	if !errors.Is(err, store.ErrViewBroken) {
 		t.Errorf("the consistent scan goes on: %v", err)
 	}
 }

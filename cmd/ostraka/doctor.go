@@ -45,7 +45,8 @@ Exits with 1 if a finding is critical or a warning, and with 5 if no node answer
 		switch reports, err := a.gatherReports(cmd.Context(), c); {
 		case err == nil:
 			findings = doctor.Examine(reports)
-		case cmd.Context().Err() == nil && (errors.Is(err, client.ErrNoEndpoint) || errors.Is(err, client.ErrUnavailable)):
+		case cmd.Context().Err() == nil &&
+			(errors.Is(err, client.ErrNoEndpoint) || errors.Is(err, client.ErrUnavailable)):
 			code = exitUnavailable
 			action := "start the nodes, or name other nodes of the cluster with --endpoints"
 			if errors.Is(err, client.ErrTLS) {

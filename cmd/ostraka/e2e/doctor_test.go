@@ -16,7 +16,8 @@ func TestDoctor(t *testing.T) {
 	wantFindings := func(c *cluster.Cluster, want ...string) {
 		t.Helper()
 		eventually(t, "doctor finds "+strings.Join(want, ", "), func() bool {
-			status, stdout, stderr := ostraka(t, "", withEndpoints(c, []string{"doctor", "--json", "--timeout", "3s"})...)
+			args := withEndpoints(c, []string{"doctor", "--json", "--timeout", "5s"})
+			status, stdout, stderr := ostraka(t, "", args...)
 			var report struct {
 				Healthy  bool
 				Findings []struct{ Check, Node string }

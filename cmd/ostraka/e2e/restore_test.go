@@ -256,7 +256,8 @@ func (r *runningCommand) wait(t *testing.T) {
 // fillForBackup writes plain keys, keys with a TTL, a large and a binary one, and leases with attached keys.
 func fillForBackup(t *testing.T, c *client.Client, keys int) {
 	t.Helper()
-	items := []client.SetItem{{Key: []byte("large"), Value: bytes.Repeat([]byte("x"), 300<<10)}, {Key: []byte("\x00\xff")}}
+	items := []client.SetItem{{Key: []byte("large"), Value: bytes.Repeat([]byte("x"), 300<<10)},
+		{Key: []byte("\x00\xff")}}
 	for i := range keys {
 		item := client.SetItem{Key: fmt.Append(nil, "key", i), Value: fmt.Appendf(nil, "%0100d", i)}
 		if i%10 == 0 {
@@ -323,7 +324,9 @@ type pairLoad struct {
 	versions [16][]uint64
 }
 
-func pairKeys(pair int) (a, b string) { return fmt.Sprintf("{pair%d}a", pair), fmt.Sprintf("{pair%d}z", pair) }
+func pairKeys(pair int) (a, b string) {
+	return fmt.Sprintf("{pair%d}a", pair), fmt.Sprintf("{pair%d}z", pair)
+}
 
 func startPairLoad(t *testing.T, c *client.Client) *pairLoad {
 	l := new(pairLoad)

@@ -29,7 +29,8 @@ func memoryBytes(root fs.FS) (least uint64) {
 		return string(text)
 	}
 	bound := func(number string, unit uint64) {
-		if n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 64); err == nil && (least == 0 || n*unit < least) {
+		n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 64)
+		if err == nil && (least == 0 || n*unit < least) {
 			least = n * unit
 		}
 	}

@@ -80,8 +80,9 @@ func checkLeaders(r Reports) []Finding {
 	if len(groups) == 0 {
 		return nil
 	}
-	return []Finding{{Severity: Critical, Check: "leader", Problem: "there is no leader in " + strings.Join(groups, " and "),
-		Action: "check that the nodes reach each other in both directions, and see their logs for failed elections"}}
+	return []Finding{{Severity: Critical, Check: "leader",
+		Problem: "there is no leader in " + strings.Join(groups, " and "),
+		Action:  "check that the nodes reach each other in both directions, and see their logs for failed elections"}}
 }
 
 func checkAlarms(r Reports) (findings []Finding) {
@@ -165,7 +166,7 @@ func checkZones(r Reports) (findings []Finding) {
 		case zone != "":
 			findings = append(findings, Finding{Severity: Warning, Check: "zones",
 				Problem: fmt.Sprintf("all copies of %s are in zone %s, and would be lost with it", shards, zone),
-				Action:  "run nodes in three zones (--zone), add them with `ostraka cluster add-node`, and keep the balancer on"})
+				Action:  "add nodes in two more zones (--zone) with `ostraka cluster add-node`"})
 		case slices.ContainsFunc(r.Latest.Nodes, func(n client.NodeStatus) bool { return !loopback(n.Address) }):
 			findings = append(findings, Finding{Severity: Note, Check: "zones",
 				Problem: "the nodes of " + shards + " name no zone, so all copies may be in one",

@@ -73,8 +73,8 @@ func checkDamage(r Reports, n client.NodeStatus) Finding {
 	broken := func(state string) bool { return state == "damaged" || state == "being replaced" }
 	groups := shardsWhere(r.Latest, func(sh client.ShardStatus) bool {
 		replica := replicaOn(sh, n.ID)
-		stopped := n.State == "up" && replica.Voter && sh.Slots > 0 && (replica.Role == "" || replica.Role == "shutdown")
-		return broken(replica.State) || stopped
+		stopped := replica.Role == "" || replica.Role == "shutdown"
+		return broken(replica.State) || stopped && n.State == "up" && replica.Voter && sh.Slots > 0
 	})
 	if groups == "" && broken(n.MetaReplica) {
 		groups = "the meta group"
@@ -151,7 +151,9 @@ func checkClock(r Reports, n client.NodeStatus) Finding {
 	if n.Resources == (client.NodeResources{}) {
 		return Finding{}
 	}
-	slices.SortFunc(clocks, func(a, b client.NodeResources) int { return cmp.Compare(a.ClockOffsetMs, b.ClockOffsetMs) })
+	slices.SortFunc(clocks, func(a, b client.NodeResources) int {
+		return cmp.Compare(a.ClockOffsetMs, b.ClockOffsetMs)
+	})
 	median := clocks[len(clocks)/2]
 	offset := time.Duration(n.Resources.ClockOffsetMs-median.ClockOffsetMs) * time.Millisecond
 	if offset.Abs() <= clockSkewMax+time.Duration(n.Resources.ClockErrorMs+median.ClockErrorMs)*time.Millisecond {

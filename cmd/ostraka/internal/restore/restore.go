@@ -1,6 +1,6 @@
 // Package restore fills a cluster from a backup.
 //
-//	select ─► verify ─► raise versions ─► record ─► write keys ─► settings, users ─► remove the record
+//	select ─► verify ─► raise versions ─► record ─► keys ─► settings, users ─► remove the record
 //
 // Nothing is written before every file has been verified. From the fourth step to the last, the cluster holds a record
 // of the restore, which tells operators that keys are missing, and lets the same command go on after it was killed. The
@@ -132,7 +132,7 @@ func (r *run) compareShapes(ctx context.Context) {
 		r.Say("this cluster keeps its number of replicas, %d; the backup's had %d", status.Replicas, had)
 	}
 	if status.Eviction != client.EvictNone {
-		r.Say("WARNING: eviction is on (%s): restored keys that do not fit into memory will be deleted", status.Eviction)
+		r.Say("WARNING: eviction is on (%s): keys that do not fit into memory will be deleted", status.Eviction)
 	}
 }
 
@@ -154,7 +154,8 @@ func (r *run) checkEmpty(ctx context.Context) error {
 	case r.Force:
 		return nil
 	case r.record.Floor != 0:
-		return fmt.Errorf("%w: that of backup %s", ErrOtherBegun, strings.TrimSpace(r.record.Backup+" "+r.record.Request))
+		begun := strings.TrimSpace(r.record.Backup + " " + r.record.Request)
+		return fmt.Errorf("%w: that of backup %s", ErrOtherBegun, begun)
 	}
 	for _, err := range r.Client.Scan(ctx, client.KeyRange{}, client.KeysOnly(), client.Limit(1)) {
 		if err != nil {
@@ -220,7 +221,8 @@ func (r *run) applySettings(ctx context.Context) error {
 		if _, err := r.Admin.SetBalancer(ctx, s.Balancing.Balancer); err != nil {
 			return err
 		}
-		if _, err := r.Admin.SetRepairAfter(ctx, time.Duration(s.Balancing.RepairAfterMs)*time.Millisecond); err != nil {
+		repairAfter := time.Duration(s.Balancing.RepairAfterMs) * time.Millisecond
+		if _, err := r.Admin.SetRepairAfter(ctx, repairAfter); err != nil {
 			return err
 		}
 		_, err := r.Admin.SetBandwidth(ctx, s.Balancing.BytesPerSecond)
@@ -243,7 +245,7 @@ func (r *run) importUsers(ctx context.Context) error {
 		r.Say("%s differs from the backup's, and was left as it is", kept)
 	}
 	if imported.WasEnabled && !imported.Enabled {
-		r.Say("WARNING: the backup's cluster required users to sign in, and this one does not: run `ostraka auth enable`")
+		r.Say("WARNING: authentication was on in the backup's cluster, and is off here: run `ostraka auth enable`")
 	}
 	return nil
 }

@@ -61,9 +61,10 @@ var timeOfDay = regexp.MustCompile(`^\d{1,2}:\d\d`)
 // layouts lists the forms of a date and time. Package time accepts a fraction after the seconds of each.
 func layouts() []string {
 	all := []string{time.DateOnly, time.UnixDate, time.ANSIC, time.RFC1123Z, time.RFC1123}
+	zones := []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700", "Z07", " Z07", " -0700 MST", " MST"}
 	for _, date := range []string{"2006-01-02T", "2006-01-02 ", "2006/01/02 "} {
 		for _, clock := range []string{"15:04:05", "15:04", "3:04:05 PM", "3:04 PM", "3:04PM"} {
-			for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700", "Z07", " Z07", " -0700 MST", " MST"} {
+			for _, zone := range zones {
 				all = append(all, date+clock+zone)
 			}
 		}
