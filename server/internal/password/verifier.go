@@ -40,8 +40,10 @@ const (
 	failureDelay = 500 * time.Millisecond
 	// waitMax bounds an attempt's time in the queues. Their length is bounded by the number of callers.
 	waitMax = 3 * time.Second
-	// restFactor times the duration of a failed check is how long its worker then stays idle.
+	// restFactor times the duration of a failed check is how long its worker then stays idle, up to restMax: on a
+	// busy machine, most of that duration is spent waiting for a core.
 	restFactor = 2
+	restMax    = 150 * time.Millisecond
 	// rememberedMax is more than a cluster has users.
 	rememberedMax = 2048
 )
@@ -143,7 +145,7 @@ func (v *Verifier) check(ctx context.Context, a Attempt) error {
 	}
 	started := time.Now()
 	if !v.matches(stored, a.Password) {
-		time.Sleep(restFactor * min(time.Since(started), failureDelay))
+		time.Sleep(min(restFactor*time.Since(started), restMax))
 		return ErrWrong
 	}
 	v.remembered.Add(digest, struct{}{})

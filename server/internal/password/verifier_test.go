@@ -120,13 +120,16 @@ func TestManyConnectionsCostOneHash(t *testing.T) {
 
 func TestGuessingStarvesNobody(t *testing.T) {
 	const guessers, period = 100, 10 * time.Second
+	const perWorker = int64(period / hashTime / (1 + restFactor))
 	for name, c := range map[string]struct {
 		guess     func(i, n int, hash string) Attempt
 		victim    Attempt
 		checksMax int64
 	}{
 		"another user at the same address": {
-			guess:  func(_, _ int, hash string) Attempt { return Attempt{From: from("10.0.0.1"), User: "root", Hash: hash} },
+			guess: func(_, _ int, hash string) Attempt {
+				return Attempt{From: from("10.0.0.1"), User: "root", Hash: hash}
+			},
 			victim: Attempt{From: from("10.0.0.1"), User: "bob"}, checksMax: int64(period / failureDelay)},
 		"the same user at another address": {
 			guess: func(i, _ int, hash string) Attempt {
@@ -137,10 +140,12 @@ func TestGuessingStarvesNobody(t *testing.T) {
 			guess: func(i, _ int, hash string) Attempt {
 				return Attempt{From: from(fmt.Sprint("10.0.1.", i)), User: "root", Hash: hash}
 			},
-			victim: Attempt{From: from("10.0.1.1"), User: "bob"}, checksMax: int64(period / hashTime / (1 + restFactor))},
+			victim: Attempt{From: from("10.0.1.1"), User: "bob"}, checksMax: perWorker},
 		"invented names at the same address": {
-			guess:  func(i, n int, _ string) Attempt { return Attempt{From: from("10.0.0.1"), User: fmt.Sprint(i, "-", n)} },
-			victim: Attempt{From: from("10.0.0.1"), User: "bob"}, checksMax: int64(period / hashTime / (1 + restFactor))},
+			guess: func(i, n int, _ string) Attempt {
+				return Attempt{From: from("10.0.0.1"), User: fmt.Sprint(i, "-", n)}
+			},
+			victim: Attempt{From: from("10.0.0.1"), User: "bob"}, checksMax: perWorker},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -174,6 +179,16 @@ func TestGuessingStarvesNobody(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestASlowCheckIsNotFollowedByALongRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := NewVerifier(cheap)
+		v.matches = func(hash, string) bool { time.Sleep(failureDelay - 2*restMax); return false }
+		if took, _ := timed(t.Context(), v, Attempt{User: "root"}); took != failureDelay {
+			t.Errorf("took %v", took)
+		}
+	})
 }
 
 func TestAnAttemptWaitsOnlySoLong(t *testing.T) {
