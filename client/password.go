@@ -50,8 +50,8 @@ func (c *config) keepsSecrets(address string) bool {
 }
 
 func plaintextError(address string) error {
-	return &InvalidError{Field: "password", Message: fmt.Sprintf("it is not sent to %s without TLS, which only "+
-		"localhost and loopback addresses can do without: give the cluster's CA (--ca-cert, or in Go WithTLS)", address)}
+	return &InvalidError{Field: "password", Message: fmt.Sprintf("it is not sent to %s without TLS, since that is "+
+		"not a loopback address: give the cluster's CA (--ca-cert, or in Go WithTLS)", address)}
 }
 
 // loginOptions make a connection to address send the password, if there is one.

@@ -42,7 +42,8 @@ func (r *passwordRecorder) record(ctx context.Context, password []byte) {
 
 func (r *passwordRecorder) Map(ctx context.Context, _ *ostrakapb.MapRequest) (*ostrakapb.MapResponse, error) {
 	r.record(ctx, nil)
-	return &ostrakapb.MapResponse{Map: &ostrakapb.Map{Epoch: 1, Nodes: []*ostrakapb.MapNode{{Address: remoteNode}}}}, nil
+	m := &ostrakapb.Map{Epoch: 1, Nodes: []*ostrakapb.MapNode{{Address: remoteNode}}}
+	return &ostrakapb.MapResponse{Map: m}, nil
 }
 
 func (r *passwordRecorder) Change(ctx context.Context,
@@ -63,7 +64,8 @@ func startPasswordRecorder(t *testing.T) (*passwordRecorder, Option) {
 	ostrakapb.RegisterAuthServer(server, recorder)
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
-	return recorder, WithDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) })
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+	return recorder, WithDialer(dial)
 }
 
 func TestARetryRefusedByItsOwnChangeHasAnUnknownOutcome(t *testing.T) {

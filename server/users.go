@@ -30,7 +30,8 @@ func (c *Config) openAudit() (*audit.Log, error) {
 }
 
 func (n *Node) newUsersService(status *admin.Service) *users.Service {
-	return users.New(users.Config{Node: n.control, Passwords: n.passwords, CallerOf: provenCaller, Status: status.Status})
+	return users.New(users.Config{Node: n.control, Passwords: n.passwords, CallerOf: provenCaller,
+		Status: status.Status})
 }
 
 // provenCaller leaves out a name that is only claimed. While users are off, a password may not have been checked.

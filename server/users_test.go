@@ -50,7 +50,8 @@ func TestAChangeOfUsersWaitsForTheNodes(t *testing.T) {
 		defer c.stop()
 		knows := func(i int, role string) bool {
 			state := c.nodes[i].control.State()
-			return state != nil && slices.ContainsFunc(state.Auth.Roles, func(r raftfsm.Role) bool { return r.Name == role })
+			named := func(r raftfsm.Role) bool { return r.Name == role }
+			return state != nil && slices.ContainsFunc(state.Auth.Roles, named)
 		}
 		for i, spec := range c.specs { // two of them forward
 			answer, err := changeAuth(ctx, c.authClient(i), addRoleRequest(spec.GetId()))

@@ -30,8 +30,8 @@ func (a *app) roleAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Create a role",
-		Long: `Creates a role. A prefix covers every key that begins with exactly those bytes, so '' covers all keys, and
-* is no wildcard. Writing does not include reading.
+		Long: `Creates a role. A prefix covers every key that begins with exactly those bytes, so '' covers all keys,
+and * is no wildcard. Writing does not include reading.
 
 Repeating the command succeeds. If the role exists with other grants, it is refused.`,
 		Example: `  ostraka role add shop --read shop/ --write shop/ --read config/

@@ -8,7 +8,7 @@ import (
 	"github.com/ostraka-db/ostraka/bench/cluster"
 )
 
-// typePasswords answers the prompts of `user passwd root`, and returns the exit status and all that the terminal showed.
+// typePasswords answers the prompts of `user passwd root`, and returns the exit status and what the terminal showed.
 func typePasswords(t *testing.T, endpoint string, answers ...string) (int, string) {
 	t.Helper()
 	cmd, user := atTerminal(t, "user", "passwd", "root", "--endpoints", endpoint, "--timeout", patience.String())

@@ -75,7 +75,7 @@ func newConfigFile(t *testing.T) string {
 	return path
 }
 
-// restartWithTLS makes certificates for root and for the nodes, which read the file config, and returns their directory.
+// restartWithTLS makes certificates for root and the nodes, which read the file config, and returns their directory.
 func restartWithTLS(t *testing.T, c *cluster.Cluster, config, mode string) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "certs")

@@ -54,7 +54,8 @@ type User struct {
 // Role is a named set of grants.
 type Role struct {
 	Name string `msgpack:"n"`
-	// Read and Write are sorted key prefixes, of any bytes. The empty prefix covers every key. Neither implies the other.
+	// Read and Write are sorted key prefixes, of any bytes. The empty prefix covers every key. Neither implies the
+	// other.
 	Read   []string `msgpack:"r,omitempty"`
 	Write  []string `msgpack:"w,omitempty"`
 	Rights Rights   `msgpack:"x,omitempty"`
@@ -288,11 +289,13 @@ func (a *Auth) checkUser(u User) error {
 }
 
 func (a *Auth) findUser(name string) (int, bool) {
-	return slices.BinarySearchFunc(a.Users, name, func(u User, name string) int { return strings.Compare(u.Name, name) })
+	return slices.BinarySearchFunc(a.Users, name,
+		func(u User, name string) int { return strings.Compare(u.Name, name) })
 }
 
 func (a *Auth) findRole(name string) (int, bool) {
-	return slices.BinarySearchFunc(a.Roles, name, func(r Role, name string) int { return strings.Compare(r.Name, name) })
+	return slices.BinarySearchFunc(a.Roles, name,
+		func(r Role, name string) int { return strings.Compare(r.Name, name) })
 }
 
 // sortedSet returns a sorted copy without duplicates.

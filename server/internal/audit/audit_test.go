@@ -90,8 +90,9 @@ func TestAChangeIsOnDiskWhenItReturns(t *testing.T) {
 		out := new(memory)
 		log := New("n1", out, discard)
 		defer log.Close()
+		role := &ostrakapb.Role{Read: [][]byte{[]byte("a/"), {0xff}}}
 		log.Change(alice, "Auth.Change", Describe(&ostrakapb.ChangeAuthRequest{
-			Change:   &ostrakapb.ChangeAuthRequest_AddRole{AddRole: &ostrakapb.Role{Read: [][]byte{[]byte("a/"), {0xff}}}},
+			Change:   &ostrakapb.ChangeAuthRequest_AddRole{AddRole: role},
 			Password: &ostrakapb.Password{Form: &ostrakapb.Password_Clear{Clear: []byte("hunter2")}},
 		}), errors.New("refused"))
 		const want = `{"time":"2000-01-01T00:00:00Z","node":"n1","event":"change","user":"alice","method":"password",` +
@@ -122,8 +123,8 @@ func TestEverySecretOfTheAuthServiceIsRedacted(t *testing.T) {
 }
 
 func TestUserTextStaysText(t *testing.T) {
-	names := []string{"a\n{\"event\":\"login\"}", `"},{"user":"root`, "\x1b[2J\r\x7f\u009b", "\u202eevil\u2028\U000e0001",
-		"José 世界"}
+	names := []string{"a\n{\"event\":\"login\"}", `"},{"user":"root`, "\x1b[2J\r\x7f\u009b",
+		"\u202eevil\u2028\U000e0001", "José 世界"}
 	out := new(memory)
 	log := New("n1", out, discard)
 	for _, name := range append(names, "\xff"+strings.Repeat("é", 1<<16)) {

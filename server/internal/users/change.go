@@ -118,7 +118,8 @@ func apply(a raftfsm.Auth, r *ostrakapb.ChangeAuthRequest) (raftfsm.Auth, error)
 
 func addRole(a raftfsm.Auth, role raftfsm.Role) (raftfsm.Auth, error) {
 	if old, ok := a.Role(role.Name); ok && !sameGrants(old, role) {
-		return a, refuse("role %s exists with other grants: use `ostraka role grant` or `ostraka role revoke`", role.Name)
+		return a, refuse("role %s exists with other grants: use `ostraka role grant` or `ostraka role revoke`",
+			role.Name)
 	}
 	return a.WithRole(role), nil
 }
@@ -175,7 +176,8 @@ func addUser(a raftfsm.Auth, user raftfsm.User) (raftfsm.Auth, error) {
 		return a, errRootRoles
 	case root && old.PasswordHash == "": // as good as new
 	case exists && !sameSet(old.Roles, user.Roles):
-		return a, refuse("user %s exists with other roles: use `ostraka user grant` or `ostraka user revoke`", user.Name)
+		return a, refuse("user %s exists with other roles: use `ostraka user grant` or `ostraka user revoke`",
+			user.Name)
 	case exists && old.PasswordHash != user.PasswordHash:
 		return a, errOtherPassword
 	}
@@ -227,8 +229,8 @@ func noUser(name string) error {
 // only if the caller has shown it: the cluster cannot know whether there is one, or a CA key to make one with.
 func checkLockout(before, after raftfsm.Auth, caller Caller) error {
 	reachable := func(a raftfsm.Auth) bool {
-		return caller.Certificate && isAdmin(a, caller.User) ||
-			slices.ContainsFunc(a.Users, func(u raftfsm.User) bool { return u.PasswordHash != "" && isAdmin(a, u.Name) })
+		byPassword := func(u raftfsm.User) bool { return u.PasswordHash != "" && isAdmin(a, u.Name) }
+		return caller.Certificate && isAdmin(a, caller.User) || slices.ContainsFunc(a.Users, byPassword)
 	}
 	switch {
 	case !after.Enabled || reachable(after):

@@ -46,7 +46,8 @@ func build(t *testing.T, a raftfsm.Auth, changes ...string) raftfsm.Auth {
 		once, err := try(t, a, rootCert, change)
 		twice, errAgain := try(t, once, rootCert, change)
 		if err != nil || errAgain != nil || once.Revision != a.Revision+1 || twice.Revision != once.Revision {
-			t.Fatalf("%s: revisions %d, %d, %d: %v, %v", change, a.Revision, once.Revision, twice.Revision, err, errAgain)
+			t.Fatalf("%s: revisions %d, %d, %d: %v, %v", change, a.Revision, once.Revision, twice.Revision,
+				err, errAgain)
 		}
 		if !slices.Equal(before, raftfsm.EncodeAuth(a)) {
 			t.Fatalf("%s modified the previous state", change)
