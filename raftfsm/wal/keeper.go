@@ -310,6 +310,7 @@ func (l *Log) dispose(s *segment) error {
 }
 
 // clean copies what is still needed of the oldest segment to the end of the log if far more lies around than is needed.
+// A segment that is pinned by next to nothing, such as a vote, is freed sooner: it keeps all empty ones behind it.
 func (l *Log) clean() error {
 	l.mu.Lock()
 	var total, live int64
@@ -318,7 +319,11 @@ func (l *Log) clean() error {
 		live += s.live
 	}
 	oldest := l.segments[0]
-	idle := total <= 2*live+cleanSlackSegments*l.cfg.SegmentBytes || !oldest.sealed || oldest.stuck || len(l.segments) == 1
+	tolerated := 2 * live
+	if oldest.live <= l.cfg.SegmentBytes/yieldPart {
+		tolerated = live
+	}
+	idle := total <= tolerated+cleanSlackSegments*l.cfg.SegmentBytes || !oldest.sealed || oldest.stuck || len(l.segments) == 1
 	l.mu.Unlock()
 	if idle {
 		return nil

@@ -272,7 +272,7 @@ func (l *Log) deadLocked(at position) {
 	s := at.segment
 	s.live -= int64(at.size)
 	s.emptied = l.appended
-	if s.live == 0 && s == l.segments[0] {
+	if s.live == 0 && (s.sealed || s == l.segments[0]) {
 		signal(l.keep)
 	}
 }
