@@ -3,8 +3,10 @@ package transport
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -37,7 +39,11 @@ type outbox struct {
 	urgent chan struct{} // holds a token after a message that must not wait
 	lazy   chan struct{} // holds a token after the first lazy message since the last frame
 
+	// manyGroups means that the last two messages of groups were of different ones.
+	manyGroups atomic.Bool
+
 	mu        sync.Mutex
+	lastGroup uint32
 	waiting   []waitingEnvelope // at most messagesMax
 	gathering bool              // lazy holds, or held, a token for what waits
 	joined    bool              // board has something to add
@@ -78,6 +84,10 @@ func (o *outbox) push(envelope *ostrakapb.Envelope, lazy bool) error {
 		return ErrQueueFull
 	}
 	o.waiting = append(o.waiting, waitingEnvelope{envelope, bytes})
+	if envelope.Group != 0 {
+		o.manyGroups.Store(envelope.Group != o.lastGroup)
+		o.lastGroup = envelope.Group
+	}
 	o.signalLocked(lazy)
 	return nil
 }
@@ -156,6 +166,11 @@ func (o *outbox) run(done <-chan struct{}, send func(*ostrakapb.Frame, int) erro
 			continue
 		case <-gathered.C:
 		case <-o.urgent:
+			// Groups become ready together: by one request, one frame or one sync. The others may add their messages
+			// first, or each would get a frame of its own.
+			if o.manyGroups.Load() {
+				runtime.Gosched()
+			}
 		}
 		for frame, bytes := o.take(); frame != nil; frame, bytes = o.take() {
 			if err := send(frame, bytes); err != nil {

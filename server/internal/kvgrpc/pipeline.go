@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -109,6 +110,8 @@ type pipeline struct {
 	running sync.WaitGroup
 	// wake holds a token when the sender has work.
 	wake chan struct{}
+	// othersOpen means that other shards had unanswered calls when a shard last answered writes.
+	othersOpen atomic.Bool
 	// forwarder is nil until the stream has had a message without an epoch.
 	forwarder atomic.Pointer[forwarder]
 
@@ -295,8 +298,10 @@ func (p *pipeline) WritesDone(id shard.ID, writes []*raftfsm.Write, accepted boo
 		}
 		out.tally.Flush()
 		p.mu.Lock()
-		out.cost = p.shares[id].refund(out.cost, accepted)
+		own := p.shares[id]
+		out.cost = own.refund(out.cost, accepted)
 		p.putLocked(out)
+		p.othersOpen.Store(p.openBytes > own.counted)
 		p.mu.Unlock()
 		p.wakeSender()
 	}
@@ -325,6 +330,10 @@ func (p *pipeline) send(stream grpc.ServerStream) error {
 	for {
 		select {
 		case <-p.wake:
+			// Shards commit together, by one frame or one sync. The others may add their answers first.
+			if p.othersOpen.Swap(false) {
+				runtime.Gosched()
+			}
 		case <-draining:
 			draining = nil
 			if err := stream.SendMsg(drainingFrame()); err != nil {
