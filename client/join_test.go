@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // countingStream tells how many calls each message has.
@@ -112,23 +113,23 @@ func TestReadsWaitToBeJoined(t *testing.T) {
 		call, want, answer := j.call, j.want, j.answer
 		call(false, joinFrom-1)
 		want("the first message", joinFrom-1)
-		call(false, 1)
-		want("few are on their way", 1)
+		call(false, 2)
+		want("few are on their way", 2)
 		call(false, 3)
 		want("the latest message is not answered")
 		answer(1)
 		want("what was answered is older")
 		answer(joinFrom)
 		want("something of it was answered", 3)
-		call(false, 4) // of 21
+		call(false, 4) // of 22
 		time.Sleep(joinMax - 1)
 		want("it is not time yet")
 		time.Sleep(time.Nanosecond)
 		want("they have waited long enough", 4)
-		call(false, 5) // of 26
+		call(false, 6) // of 28
 		want("a message that is nearly a quarter of all")
 		call(false, 1)
-		want("a quarter of all", 6)
+		want("a quarter of all", 7)
 		call(false, joinPart*joinFull)
 		want("more than that", joinPart*joinFull)
 		call(false, joinFull-1)
@@ -139,5 +140,71 @@ func TestReadsWaitToBeJoined(t *testing.T) {
 		want("the latest message is not answered")
 		call(true, 1)
 		want("a write does not wait", 3)
+	})
+}
+
+// Calls to other nodes count towards the load from which reads wait, and keep the client busy meanwhile.
+func TestReadsWaitWhileOtherNodesAreBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, other := newJoinTest(t), newJoinTest(t)
+		other.pipe.owner.calls = j.pipe.owner.calls
+		other.call(false, joinFrom)
+		other.want("the other node's first message", joinFrom)
+		j.call(false, 1)
+		j.want("this node has nothing to do", 1)
+		j.call(false, joinFrom)
+		j.want("its previous message is not answered")
+		j.answer(1)
+		j.want("it is answered", joinFrom)
+
+		other.pipe.end(errPipelineDraining)
+		j.call(false, joinFrom)
+		j.want("no other node is busy, and these are half of all calls", joinFrom)
+		j.pipe.end(errPipelineDraining)
+		if left := j.pipe.owner.calls.Load(); left != 0 {
+			t.Errorf("%d calls are counted after both streams have ended", left)
+		}
+	})
+}
+
+func TestWritesToSeveralShardsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := newJoinTest(t)
+		j.pipe.owner.calls.Store(joinFrom) // to other nodes
+		write := func(shards ...shard.ID) {
+			var calls []*pipelineCall
+			for _, id := range shards {
+				c := newPipelineCall(newSpareCalls())
+				c.write, c.route = true, &shardRoute{id: id}
+				calls = append(calls, c)
+			}
+			if ok, err := j.pipe.push(calls); !ok || err != nil {
+				t.Fatal(ok, err)
+			}
+		}
+		write(1)
+		j.want("the first message", 1)
+		write(1, 2)
+		j.want("the node has had writes to one shard only", 2)
+		write(1, 2)
+		j.want("the previous message is not answered")
+		j.answer(3)
+		j.want("one of its shards has answered", 2)
+
+		write(1)
+		time.Sleep(joinPeriods*joinMax - 1)
+		j.want("it is not time yet")
+		time.Sleep(time.Nanosecond)
+		j.want("no shard answers", 1)
+
+		write(2)
+		j.want("the previous message is not answered")
+		j.call(false, 1)
+		j.want("a read does not wait for writes", 2)
+
+		write(slices.Repeat([]shard.ID{1}, joinFullWrites)...)
+		j.want("a full message", joinFullWrites)
+		write(1)
+		j.want("the recent writes were to one shard", 1)
 	})
 }

@@ -144,6 +144,8 @@ type pool struct {
 	beat   time.Duration
 	// silence is how long a node may say nothing to calls that it was sent.
 	silence time.Duration
+	// calls is shared by the pipelines.
+	calls atomic.Int64
 
 	mu     sync.Mutex
 	nodes  map[string]*node
@@ -193,7 +195,7 @@ func (p *pool) node(address string) (*node, error) {
 		admin:      ostrakapb.NewAdminClient(conn),
 	}
 	n.pipeline = &pipeline{kv: n.kv, header: p.header, beat: p.beat, suspect: func(sr *shardRoute) { doubt(n, sr) },
-		silence: p.silence, silent: n.suspectSilent, spoke: n.trust}
+		silence: p.silence, silent: n.suspectSilent, spoke: n.trust, calls: &p.calls}
 	p.nodes[address] = n
 	return n, nil
 }

@@ -55,6 +55,7 @@ func (s *pipe) look(now time.Time) bool {
 			suspicious = append(suspicious, c.route)
 		}
 	}
+	s.countLocked() // callers may have given up
 	s.watching = len(s.queue)+s.waiting.count > 0
 	busy := s.watching
 	s.mu.Unlock()

@@ -67,10 +67,9 @@ func (s *pipe) push(calls []*pipelineCall) (bool, error) {
 
 // enqueue is push, but that it leaves a lone caller a message to send, and sending locked.
 func (s *pipe) enqueue(calls []*pipelineCall) (own *ostrakapb.PipelineFrame, queued bool, err error) {
-	bytes, writes := 0, false
+	bytes := 0
 	for _, c := range calls {
 		bytes += len(c.op)
-		writes = writes || c.write
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +79,9 @@ func (s *pipe) enqueue(calls []*pipelineCall) (own *ostrakapb.PipelineFrame, que
 	if n := len(s.queue); n > 0 && (n+len(calls) > pipelineQueueMax || s.queueBytes+bytes > pipelineQueueBytesMax) {
 		return nil, false, errPipelineFull
 	}
-	s.join.hurries = s.join.hurries || writes
+	for _, c := range calls {
+		s.join.kindOf(c).queued = true
+	}
 	if !s.watching {
 		s.watching = true
 		signal(s.watched)
@@ -90,7 +91,7 @@ func (s *pipe) enqueue(calls []*pipelineCall) (own *ostrakapb.PipelineFrame, que
 	if s.loneLocked() && s.sending.TryLock() {
 		return s.packLocked(), true, nil
 	}
-	if len(s.queue) == len(calls) || s.join.holds && !s.waitsLocked(len(s.queue)) {
+	if len(s.queue) == len(calls) || s.join.holds && !s.waitsLocked() {
 		signal(s.wake)
 	}
 	return nil, true, nil
@@ -219,6 +220,7 @@ func (s *pipe) end(err error) {
 		}
 	}
 	s.queue, s.waiting = nil, sentCalls{}
+	s.countLocked()
 	s.mu.Unlock()
 	s.owner.drop(s)
 	for _, c := range woken {
@@ -243,13 +245,13 @@ func (s *pipe) send(ctx context.Context) error {
 		runtime.Gosched()
 		for {
 			if s.joins(over) {
-				if !held { // one reason to wait may follow another
+				if !held || over { // one reason to wait may follow another
 					patience.Reset(joinMax)
 				}
 				held = true
 				break
 			}
-			held = false
+			held, over = false, false
 			patience.Stop()
 			sent, err := s.sendNext()
 			if errors.Is(err, errPipelineDraining) {
@@ -329,9 +331,7 @@ func (s *pipe) packLocked() *ostrakapb.PipelineFrame {
 		joined++
 		s.number++
 		c.number = s.number
-		if !c.write {
-			s.join.asked = s.latest
-		}
+		s.join.noteSent(c, s.latest)
 		s.waiting.add(c)
 		if s.silentSince.IsZero() {
 			s.silentSince = now
@@ -341,7 +341,7 @@ func (s *pipe) packLocked() *ostrakapb.PipelineFrame {
 	rest := copy(s.queue, s.queue[taken:])
 	clear(s.queue[rest:])
 	s.queue = s.queue[:rest]
-	s.join.hurries = rest > 0
+	s.join.reads.queued, s.join.writes.queued, s.join.overflowed = false, false, rest > 0
 	*buf = b
 	if joined == 0 {
 		ostrakapb.FreePipelineBuffer(buf)
@@ -442,9 +442,8 @@ func (s *pipe) settleAll(answers *ostrakapb.AnswerReader, answered []*pipelineCa
 		if c := s.waiting.take(number); c != nil { // else its caller has gone
 			c.settleLocked(result, nil)
 			answered = append(answered, c)
-			if !c.write {
-				s.join.answered = max(s.join.answered, number)
-			}
+			kind := s.join.kindOf(c)
+			kind.answered = max(kind.answered, number)
 		}
 		s.mu.Unlock()
 	}

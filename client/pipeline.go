@@ -51,6 +51,8 @@ type pipeline struct {
 	spoke func()
 	// beat is how often calls' patience is looked at.
 	beat time.Duration
+	// calls counts the unanswered calls of all the client's pipelines, roughly.
+	calls *atomic.Int64
 
 	// absentUntil is the monotonic time before which the node is taken not to know the stream.
 	absentUntil atomic.Int64

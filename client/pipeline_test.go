@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,7 +51,7 @@ func testPipe(t *testing.T, calls int) (*pipe, []*pipelineCall) {
 	t.Helper()
 	s := &pipe{wake: make(chan struct{}, 1), watched: make(chan struct{}, 1),
 		owner: &pipeline{header: func() *ostrakapb.Header { return &ostrakapb.Header{LowestUnanswered: 9} }, suspect: func(*shardRoute) {},
-			silence: time.Hour, silent: func() {}, spoke: func() {}}}
+			silence: time.Hour, silent: func() {}, spoke: func() {}, calls: new(atomic.Int64)}}
 	op, err := ostrakapb.AppendOp(nil, &ostrakapb.Op{Op: &ostrakapb.Op_Set{Set: &ostrakapb.SetRequest{Key: []byte("k")}}})
 	if err != nil {
 		t.Fatal(err)
