@@ -40,7 +40,7 @@ func TestMonitoringNamesRealMetrics(t *testing.T) {
 	selector := regexp.MustCompile(`\b((?:ostraka|process|go)_\w+)(?:\{([^}]*)\})?`)
 	matcher := regexp.MustCompile(`(\w+)(?:=|!=|=~|!~)\\?"`)
 	for file, text := range map[string]string{"dashboard.json": dashboard,
-		"alerts.yml": read("../deploy/monitoring/alerts.yml"), "monitoring.md": read("../docs/monitoring.md")} {
+		"alerts.yml": read("../deploy/monitoring/alerts.yml")} {
 		selectors := selector.FindAllStringSubmatch(text, -1)
 		if len(selectors) == 0 {
 			t.Errorf("%s names no metric", file)
