@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/client"
 )
 
 // typePasswords answers the prompts of `user passwd root`, and returns the exit status and what the terminal showed.
@@ -55,6 +56,35 @@ func TestLockingOutAndGettingBackIn(t *testing.T) {
 	certs := restartWithTLS(t, c, config, "allow")
 	anybody.with("CERTS_DIR", certs).changes("plugh\n", "user passwd root --password-stdin")
 	root.fails("user list", "wrong user name or password")
-	root.with("PASSWORD", "plugh").changes("", "auth disable")
-	anybody.does("user list", "root")
+	root = root.with("PASSWORD", "plugh")
+	root.changes("", "user add alice")
+	export, err := newUserAdmin(t, c, client.WithPassword("root", "plugh")).ExportAuth(testContext(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	root.changes("", "auth disable")
+	anybody.changes("", "user remove alice")
+
+	// An import turns users on only for a caller who then stays an administrator.
+	for i, login := range [][]client.Option{nil, {client.WithCertsDir(certs, "root")}} {
+		admin := newUserAdmin(t, c, login...)
+		got, err := admin.ImportAuth(testContext(t), export)
+		for i == 1 && err == nil && !got.Enabled { // a node was slow to report its TLS mode
+			got, err = admin.ImportAuth(testContext(t), export)
+		}
+		if err != nil || !got.WasEnabled || got.Enabled != (i == 1) || got.Users != 2 || len(got.Kept) > 0 {
+			t.Fatalf("import %d: %+v, %v", i, got, err)
+		}
+	}
+	root.does("user list", "alice")
+}
+
+func newUserAdmin(t *testing.T, c *cluster.Cluster, login ...client.Option) *client.Admin {
+	t.Helper()
+	admin, err := client.NewAdmin(c.Endpoints(), login...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { admin.Close() })
+	return admin
 }
