@@ -116,8 +116,8 @@ func newReplicaCollector(statuses func() []raftfsm.Status) prometheus.Collector 
 		func(s status) float64 { return float64(s.Queue.Refused) })
 	c.counter("write_wait_seconds", "Total time that proposed writes spent in the proposal queue.",
 		func(s status) float64 { return s.Queue.Waited.Seconds() })
-	c.add("version", "The shard's write counter. Its rate is the rate of applied writes.", prometheus.CounterValue,
-		func(s status) float64 { return float64(s.Version) })
+	c.add("version", "The shard's write counter. Its rate is that of applied writes; a move or a restore makes it jump.",
+		prometheus.CounterValue, func(s status) float64 { return float64(s.Version) })
 	return c
 }
 
