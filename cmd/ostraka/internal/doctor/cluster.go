@@ -124,8 +124,9 @@ func checkRestore(r Reports) []Finding {
 func checkBuilds(r Reports) []Finding {
 	nodes := map[string][]string{}
 	for _, n := range r.Latest.Nodes {
-		if n.Build != "" {
-			nodes[n.Build] = append(nodes[n.Build], n.ID)
+		if n.Build != "" { // builds without version information all have one name
+			build := fmt.Sprintf("%s (format level %d)", n.Build, n.FormatLevelMax)
+			nodes[build] = append(nodes[build], n.ID)
 		}
 	}
 	if len(nodes) < 2 {

@@ -112,9 +112,11 @@ func TestExamine(t *testing.T) {
 		{name: "half way to TLS", both: n2(func(n node) { n.LoopbackOnly, n.TLSMode = false, "prefer" }),
 			want: "warning plaintext n2", says: "--tls-mode require"},
 		{name: "TLS", both: all(func(n node) { n.LoopbackOnly, n.TLSMode = false, "require" })},
-		{name: "an older build", want: "warning builds", says: "v0 on n2; v1 on n1, n3", both: n2(func(n node) {
+		{name: "an older build", want: "warning builds", says: "v0 (format level 4) on n2; v1", both: n2(func(n node) {
 			n.Build, n.TLSMode, n.LoopbackOnly, n.Resources = "v0", "", false, client.NodeResources{}
 		})},
+		{name: "another build of the same name", both: n2(func(n node) { n.FormatLevelMax = 3 }),
+			want: "warning builds"},
 		{name: "not upgraded", both: func(s status) { s.FormatLevel = 3 }, want: "note format_level"},
 		{name: "one zone", both: all(func(n node) { n.Zone = "a" }), want: "warning zones", says: "zone a"},
 		{name: "three zones", both: all(func(n node) { n.Zone = n.ID })},
