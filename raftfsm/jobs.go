@@ -6,8 +6,8 @@ import "github.com/ostraka-db/ostraka/raftfsm/internal/metastate"
 type (
 	// Settings steer jobs and the balancer.
 	Settings = metastate.Settings
-	// Restore records a restore from a backup that has not finished.
-	Restore = metastate.Restore
+	// UnfinishedRestore records a restore from a backup that has not finished.
+	UnfinishedRestore = metastate.UnfinishedRestore
 	// Job is a change of the cluster that takes many steps.
 	Job = metastate.Job
 	// JobKind says what a job does.

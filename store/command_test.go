@@ -100,7 +100,7 @@ func sampleOp(k OpKind) Op {
 		op.Lease = []byte("lease")
 	}
 	if commands[k].args&needsRestore != 0 {
-		op.Restore = &Restore{Version: 1, Floor: 1}
+		op.Backup = &BackupItem{Version: 1, Floor: 1}
 	}
 	return op
 }
@@ -197,8 +197,8 @@ func TestCommandsDoNotAllocate(t *testing.T) {
 		n := testing.AllocsPerRun(100, func() {
 			s.Apply(1, &reset)
 			s.Grows(1, &op)
-			if op.Restore != nil {
-				op.Restore.Floor = s.Version()
+			if op.Backup != nil {
+				op.Backup.Floor = s.Version()
 			}
 			if r := s.Apply(1, &op); r.Status != StatusOK {
 				t.Fatalf("%v: %v", k, r.Status)

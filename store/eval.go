@@ -31,7 +31,7 @@ const (
 	effectNone    effect = iota // nothing is written and the version counter stays
 	effectWrite                 // the key gets outcome.value and outcome.life
 	effectRemove                // the key is deleted
-	effectRestore               // as effectWrite, but with the version of Op.Restore
+	effectRestore               // as effectWrite, but with the version of Op.Backup
 )
 
 // outcome is what an op will do, computed before anything is written. Unless status is StatusOK, the rest is zero.

@@ -42,7 +42,7 @@ const (
 	OpAttach        OpKind = 9  // write Value, and let the key live as long as Lease, a key of the slot, does
 	OpGet           OpKind = 12 // read a key, in a Batch only
 	OpBatch         OpKind = 13 // do a Batch
-	OpRestore       OpKind = 14 // write Value as an item of a backup: see Restore
+	OpRestore       OpKind = 14 // write Value as an item of a backup: see BackupItem
 )
 
 // Condition restricts an op to a state of its key. The numbers stand in log entries.
@@ -83,8 +83,8 @@ type Op struct {
 
 	// Batch is what an OpBatch does. Of the other fields it has only Key, which is the batch's FirstKey.
 	Batch *Batch
-	// Restore is set for an OpRestore.
-	Restore *Restore
+	// Backup is set for an OpRestore.
+	Backup *BackupItem
 }
 
 // Errors of Op.Validate.
@@ -119,7 +119,7 @@ func (op *Op) validate(where Flags) error {
 	case op.ValueBytesMax < 0,
 		takes(needsLease) && len(op.Lease) == 0,
 		len(op.Lease) > 0 && (!takes(needsLease|needsRestore) || bytes.Equal(op.Lease, op.Key)),
-		takes(needsRestore) && !op.Restore.valid(len(op.Lease) > 0),
+		takes(needsRestore) && !op.Backup.valid(len(op.Lease) > 0),
 		// CondAlone is checked against the store, which does not yet hold the keys that a batch attaches.
 		op.Condition == CondAlone && (where == InBatch || !takes(takesCondAlone)):
 		return ErrOpInvalid

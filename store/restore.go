@@ -1,10 +1,10 @@
 package store
 
-// VersionFloorMax bounds Restore.Floor, so that the write counter cannot overflow.
+// VersionFloorMax bounds BackupItem.Floor, so that the write counter cannot overflow.
 const VersionFloorMax Version = 1 << 62
 
-// Restore is what an OpRestore has beside key, value and lease: the rest of an item from a backup.
-type Restore struct {
+// BackupItem is what an OpRestore has beside key, value and lease: the rest of an item from a backup.
+type BackupItem struct {
 	// Version is the item's, at most Floor. With 0 the operation only raises the write counter.
 	Version Version
 	// ExpiresAt is the item's deadline; 0: it has none, or has a lease.
@@ -14,20 +14,20 @@ type Restore struct {
 	Floor Version
 }
 
-func (r *Restore) valid(attached bool) bool {
+func (r *BackupItem) valid(attached bool) bool {
 	return r != nil && r.Version <= r.Floor && r.Floor <= VersionFloorMax &&
 		r.ExpiresAt >= 0 && (r.ExpiresAt == 0 || !attached)
 }
 
 // Shift adds d to the deadline, to take it from one clock to another.
-func (r *Restore) Shift(d Time) {
+func (r *BackupItem) Shift(d Time) {
 	if shifts(r.ExpiresAt) {
 		r.ExpiresAt = max(r.ExpiresAt+d, 1)
 	}
 }
 
 func evalRestore(in input) outcome {
-	o := written(in.op.Value, life{expiresAt: in.op.Restore.ExpiresAt})
+	o := written(in.op.Value, life{expiresAt: in.op.Backup.ExpiresAt})
 	if len(in.op.Lease) > 0 {
 		o.life = attachedTo(in.op.Lease)
 	}
@@ -36,7 +36,7 @@ func evalRestore(in input) outcome {
 }
 
 func restoreGrows(op *Op, m Meta, p Presence) bool {
-	return op.Restore != nil && op.Restore.Version != 0 && attachGrows(op, m, p)
+	return op.Backup != nil && op.Backup.Version != 0 && attachGrows(op, m, p)
 }
 
 // applyRestore writes an item of a backup. Repeating it changes no key.
@@ -44,7 +44,7 @@ func restoreGrows(op *Op, m Meta, p Presence) bool {
 // StatusNotFound means that the item's deadline has passed, and StatusConditionNotMet that the key was written after
 // the restore began.
 func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outcome, held, current *record) Status {
-	item := op.Restore
+	item := op.Backup
 	s.RaiseVersion(item.Floor)
 	switch {
 	case item.Version == 0:

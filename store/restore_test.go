@@ -11,7 +11,7 @@ const restoreFloor = 1000
 
 func restoreOp(key, value string, version store.Version, expiresAt store.Time, lease string) *store.Op {
 	return &store.Op{Kind: store.OpRestore, Key: []byte(key), Value: []byte(value), Lease: []byte(lease),
-		Restore: &store.Restore{Version: version, ExpiresAt: expiresAt, Floor: restoreFloor}}
+		Backup: &store.BackupItem{Version: version, ExpiresAt: expiresAt, Floor: restoreFloor}}
 }
 
 func TestRestore(t *testing.T) {

@@ -45,8 +45,8 @@ type ClusterState struct {
 	NextShard shard.ID
 	// Auth holds the users and roles.
 	Auth Auth
-	// Restore is the restore from a backup that has not finished.
-	Restore Restore
+	// Restoring is the restore from a backup that has not finished.
+	Restoring UnfinishedRestore
 }
 
 // FormatLevel is the highest level this build reads and writes.
@@ -125,24 +125,24 @@ type Entry struct {
 
 // stateRecord is ClusterState as stored.
 type stateRecord struct {
-	Format      uint8           `msgpack:"f"`
-	Index       uint64          `msgpack:"i"`
-	ClusterID   string          `msgpack:"c"`
-	FormatLevel uint32          `msgpack:"l"`
-	Epoch       shard.Epoch     `msgpack:"e"`
-	Nodes       []shard.Node    `msgpack:"n"`
-	Shards      []shard.Shard   `msgpack:"s"`
-	Meta        []Member        `msgpack:"m"`
-	NextReplica shard.ReplicaID `msgpack:"r"`
-	Eviction    Eviction        `msgpack:"v,omitempty"`
-	Moves       []Move          `msgpack:"o,omitempty"`
-	Removed     []Tombstone     `msgpack:"x,omitempty"`
-	Settings    Settings        `msgpack:"b,omitempty"`
-	Jobs        []Job           `msgpack:"j,omitempty"`
-	Retired     []Retirement    `msgpack:"d,omitempty"`
-	NextShard   shard.ID        `msgpack:"h,omitempty"`
-	Auth        Auth            `msgpack:"u,omitempty"`
-	Restore     Restore         `msgpack:"t,omitempty"`
+	Format      uint8             `msgpack:"f"`
+	Index       uint64            `msgpack:"i"`
+	ClusterID   string            `msgpack:"c"`
+	FormatLevel uint32            `msgpack:"l"`
+	Epoch       shard.Epoch       `msgpack:"e"`
+	Nodes       []shard.Node      `msgpack:"n"`
+	Shards      []shard.Shard     `msgpack:"s"`
+	Meta        []Member          `msgpack:"m"`
+	NextReplica shard.ReplicaID   `msgpack:"r"`
+	Eviction    Eviction          `msgpack:"v,omitempty"`
+	Moves       []Move            `msgpack:"o,omitempty"`
+	Removed     []Tombstone       `msgpack:"x,omitempty"`
+	Settings    Settings          `msgpack:"b,omitempty"`
+	Jobs        []Job             `msgpack:"j,omitempty"`
+	Retired     []Retirement      `msgpack:"d,omitempty"`
+	NextShard   shard.ID          `msgpack:"h,omitempty"`
+	Auth        Auth              `msgpack:"u,omitempty"`
+	Restoring   UnfinishedRestore `msgpack:"t,omitempty"`
 }
 
 func recordOf(s *ClusterState, index uint64) *stateRecord {
@@ -150,7 +150,7 @@ func recordOf(s *ClusterState, index uint64) *stateRecord {
 		Epoch: s.Map.Epoch(), Nodes: s.Map.Nodes(), Shards: s.Map.Shards(), Meta: s.Meta, NextReplica: s.NextReplica,
 		Eviction: s.Eviction, Moves: s.Moves, Removed: s.Removed,
 		Settings: s.Settings, Jobs: s.Jobs, Retired: s.Retired, NextShard: s.NextShard, Auth: s.Auth,
-		Restore: s.Restore}
+		Restoring: s.Restoring}
 }
 
 func (r *stateRecord) state() (*ClusterState, error) {
@@ -170,7 +170,7 @@ func (r *stateRecord) state() (*ClusterState, error) {
 	s := &ClusterState{ClusterID: r.ClusterID, FormatLevel: r.FormatLevel, Map: m, Meta: r.Meta,
 		NextReplica: r.NextReplica, Eviction: r.Eviction, Moves: r.Moves, Removed: r.Removed,
 		Settings: r.Settings, Jobs: r.Jobs, Retired: r.Retired, NextShard: r.NextShard, Auth: r.Auth,
-		Restore: r.Restore}
+		Restoring: r.Restoring}
 	if err := errors.Join(s.checkMoves(), s.checkJobs(), s.Auth.check()); err != nil {
 		return nil, err
 	}

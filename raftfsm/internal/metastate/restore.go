@@ -1,8 +1,8 @@
 package metastate
 
-// Restore records a restore from a backup that has begun and not finished. The cluster only keeps it, for the command
-// that does the work. The zero value means that there is none.
-type Restore struct {
+// UnfinishedRestore records a restore from a backup that has begun and not finished. The cluster only keeps it, for
+// the command that does the work. The zero value means that there is none.
+type UnfinishedRestore struct {
 	// Floor is the version that all write counters were raised to. It identifies the restore.
 	Floor uint64 `msgpack:"f"`
 	// Backup is the backup's ID, Point names the exact state, and Request is how the operator asked for it.
@@ -14,4 +14,4 @@ type Restore struct {
 }
 
 // IsZero keeps the field out of the states of a cluster below level 4.
-func (r Restore) IsZero() bool { return r == Restore{} }
+func (r UnfinishedRestore) IsZero() bool { return r == UnfinishedRestore{} }

@@ -151,7 +151,7 @@ func (r *entryReader) opRest(op *store.Op) {
 	op.Value = r.Bytes()
 	if op.Kind == store.OpRestore {
 		op.Lease = r.Bytes()
-		op.Restore = &store.Restore{Floor: store.Version(r.Int()), ExpiresAt: store.Time(r.Int()),
+		op.Backup = &store.BackupItem{Floor: store.Version(r.Int()), ExpiresAt: store.Time(r.Int()),
 			Version: store.Version(r.Uint())}
 		op.ValueBytesMax = int(r.UintMax(1 << 40))
 		return

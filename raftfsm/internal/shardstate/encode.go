@@ -216,7 +216,7 @@ func appendOp(b []byte, op *store.Op, session *Session) []byte {
 func appendOpRest(b []byte, op *store.Op) []byte {
 	b = codec.AppendBytes(b, op.Key)
 	b = codec.AppendBytes(b, op.Value)
-	if r := op.Restore; r != nil {
+	if r := op.Backup; r != nil {
 		b = codec.AppendBytes(b, op.Lease)
 		b = codec.AppendInt(b, int64(r.Floor))
 		b = codec.AppendInt(b, int64(r.ExpiresAt))

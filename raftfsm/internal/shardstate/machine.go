@@ -227,8 +227,8 @@ func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *sto
 			return notRefused
 		}
 	}
-	if op.Restore != nil && m.Offset() != nil {
-		op.Restore.Shift(-*m.Offset()) // from the wall clock to shard time
+	if op.Backup != nil && m.Offset() != nil {
+		op.Backup.Shift(-*m.Offset()) // from the wall clock to shard time
 	}
 	s.ApplyInto(result, slot, op)
 	m.flipBit(s, op.Key)

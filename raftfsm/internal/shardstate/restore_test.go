@@ -10,7 +10,7 @@ import (
 func TestRestoredDeadlineIsByTheWallClock(t *testing.T) {
 	m, key := New(1, 1), []byte("k")
 	op := store.Op{Kind: store.OpRestore, Key: key,
-		Restore: &store.Restore{Version: 5, ExpiresAt: 9000, Floor: 1 << 50}}
+		Backup: &store.BackupItem{Version: 5, ExpiresAt: 9000, Floor: 1 << 50}}
 	for i, ent := range []*Entry{
 		{Kind: KindOwn, Ranges: []shard.Range{{From: 0, To: shard.SlotCount}}},
 		{Kind: KindClock, Time: 1000, Offset: 3000},

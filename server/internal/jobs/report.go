@@ -30,7 +30,7 @@ const progressTimeout = 500 * time.Millisecond
 // AddToStatus fills in the settings and the unfinished jobs of a state.
 func (s *Service) AddToStatus(ctx context.Context, state *raftfsm.ClusterState, status *ostrakapb.StatusResponse) {
 	status.Replicas, status.Balancing = uint32(state.Replicas()), encodeBalancing(state)
-	status.Restore = encodeRestore(state.Restore)
+	status.Restore = encodeRestore(state.Restoring)
 	if !hasUnfinished(state) {
 		return
 	}

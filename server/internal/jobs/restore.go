@@ -17,7 +17,7 @@ const restoreTextMax = 512
 // SwapRestore implements ostrakapb.ClusterServer.
 func (s *Service) SwapRestore(ctx context.Context,
 	r *ostrakapb.SwapRestoreRequest) (*ostrakapb.SwapRestoreResponse, error) {
-	next := raftfsm.Restore{Floor: r.GetNext().GetFloor(), Backup: r.GetNext().GetBackup(),
+	next := raftfsm.UnfinishedRestore{Floor: r.GetNext().GetFloor(), Backup: r.GetNext().GetBackup(),
 		Point: r.GetNext().GetPoint(), Request: r.GetNext().GetRequest(), Done: r.GetNext().GetDone()}
 	if next.Floor == 0 && !next.IsZero() {
 		return nil, reqerr.Field("next.floor", "must not be 0")
@@ -30,17 +30,17 @@ func (s *Service) SwapRestore(ctx context.Context,
 	return onLeader(ctx, s, r.GetForwarded(),
 		func(meta *raftfsm.Meta, _ *raftfsm.ClusterState) (*ostrakapb.SwapRestoreResponse, error) {
 			state, err := meta.Update(ctx, func(current *raftfsm.ClusterState) (*raftfsm.ClusterState, error) {
-				if current.Restore.Floor != r.GetExpectedFloor() || current.Restore == next {
+				if current.Restoring.Floor != r.GetExpectedFloor() || current.Restoring == next {
 					return current, nil
 				}
 				changed := *current
-				changed.Restore = next
+				changed.Restoring = next
 				return &changed, nil
 			})
 			if err != nil {
 				return nil, err
 			}
-			return &ostrakapb.SwapRestoreResponse{Restore: encodeRestore(state.Restore)}, nil
+			return &ostrakapb.SwapRestoreResponse{Restore: encodeRestore(state.Restoring)}, nil
 		},
 		func(leader ostrakapb.ClusterClient) (*ostrakapb.SwapRestoreResponse, error) {
 			forwarded := proto.CloneOf(r)
@@ -49,7 +49,7 @@ func (s *Service) SwapRestore(ctx context.Context,
 		})
 }
 
-func encodeRestore(r raftfsm.Restore) *ostrakapb.UnfinishedRestore {
+func encodeRestore(r raftfsm.UnfinishedRestore) *ostrakapb.UnfinishedRestore {
 	if r.IsZero() {
 		return nil
 	}

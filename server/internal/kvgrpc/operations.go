@@ -225,10 +225,10 @@ func encodeTouch(o outcome) *pb.TouchResponse {
 // decodeRestore has no unary method: adding one to KV would break Go types that implement its generated interfaces.
 func decodeRestore(op *store.Op, r *pb.RestoreRequest) error {
 	op.Kind, op.Key, op.Value, op.Lease = store.OpRestore, r.GetKey(), r.GetValue(), r.GetLease()
-	op.Restore = &store.Restore{Version: store.Version(r.GetVersion()), ExpiresAt: store.Time(r.GetDeadlineMs()),
+	op.Backup = &store.BackupItem{Version: store.Version(r.GetVersion()), ExpiresAt: store.Time(r.GetDeadlineMs()),
 		Floor: store.Version(r.GetFloor())}
 	switch {
-	case op.Restore.Floor > store.VersionFloorMax:
+	case op.Backup.Floor > store.VersionFloorMax:
 		return reqerr.Field("floor", "must be at most 2^62")
 	case r.GetVersion() > r.GetFloor():
 		return reqerr.Field("version", "must not be above floor")
