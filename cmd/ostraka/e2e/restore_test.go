@@ -30,9 +30,9 @@ func TestBackupAndRestoreThroughFaults(t *testing.T) {
 	fillForBackup(t, from, 20_000)
 	lock, err := from.Lock(ctx, []byte("lock"), time.Hour)
 	must(t, err)
-	succeed(t, source, "cluster", "set", "balancer", "off")
-	succeed(t, source, "cluster", "set", "eviction", "ttl")
-	succeed(t, source, "role", "add", "reader", "--read", "key")
+	succeedOn(t, source, "cluster", "set", "balancer", "off")
+	succeedOn(t, source, "cluster", "set", "eviction", "ttl")
+	succeedOn(t, source, "role", "add", "reader", "--read", "key")
 	want := dump(t, from)
 
 	load := startPairLoad(t, from)
@@ -43,7 +43,7 @@ func TestBackupAndRestoreThroughFaults(t *testing.T) {
 		return len(entries) > 0
 	})
 	failOver(t, source)
-	succeed(t, source, "cluster", "reshard", "--shards", "3")
+	succeedOn(t, source, "cluster", "reshard", "--shards", "3")
 	create.wait(t)
 	load.stop()
 	must(t, lock.Unlock(ctx))
@@ -58,11 +58,11 @@ func TestBackupAndRestoreThroughFaults(t *testing.T) {
 	first := startCommand(t, target, "backup", "restore", dir)
 	await(t, target, func(s *client.Status) bool { return s.Restore.Floor != 0 })
 	first.kill()
-	fail(t, target, "has not finished", "doctor")
+	failOn(t, target, "has not finished", "doctor")
 	other := t.TempDir()
-	succeed(t, source, "backup", "create", other)
-	fail(t, target, "another restore", "backup", "restore", other)
-	fail(t, target, "value_bytes_max", "backup", "restore", dir)
+	succeedOn(t, source, "backup", "create", other)
+	failOn(t, target, "another restore", "backup", "restore", other)
+	failOn(t, target, "value_bytes_max", "backup", "restore", dir)
 
 	must(t, os.WriteFile(limit, nil, 0o600))
 	for _, node := range target.Nodes() {
@@ -82,10 +82,10 @@ func TestBackupAndRestoreThroughFaults(t *testing.T) {
 	await(t, target, func(s *client.Status) bool {
 		return cluster.Converged(s) && s.Restore.Floor == 0 && s.Eviction == client.EvictTTL && !s.Balancing.Balancer
 	})
-	if roles := succeed(t, target, "role", "list"); !strings.Contains(roles, "reader") {
+	if roles := succeedOn(t, target, "role", "list"); !strings.Contains(roles, "reader") {
 		t.Errorf("the role is missing:\n%s", roles)
 	}
-	fail(t, target, "already holds keys", "backup", "restore", dir)
+	failOn(t, target, "already holds keys", "backup", "restore", dir)
 
 	// The lock is still held, ends with its lease, and its next token is above the one issued after the backup.
 	_, err = to.Delete(ctx, []byte(got["lock"].lease))
@@ -126,22 +126,22 @@ func TestRestoreUntilJustBeforeAMistake(t *testing.T) {
 	time.Sleep(time.Second)
 	until := time.Now().Format(time.RFC3339Nano)
 	time.Sleep(time.Second)
-	succeed(t, source, "del", "key1", "key3", "{0}lease")
-	succeed(t, source, "set", "key4", "wrong")
+	succeedOn(t, source, "del", "key1", "key3", "{0}lease")
+	succeedOn(t, source, "set", "key4", "wrong")
 	must(t, follow.cmd.Process.Signal(syscall.SIGTERM))
 	follow.wait(t)
 
 	target := startCluster(t, cluster.Options{Nodes: 1, Shards: 3})
 	to := patientClient(t, target)
-	fail(t, target, "does not reach", "backup", "restore", dir, "--until", time.Now().Format(time.RFC3339Nano))
-	fail(t, target, "write a time as", "backup", "restore", dir, "--until", "")
+	failOn(t, target, "does not reach", "backup", "restore", dir, "--until", time.Now().Format(time.RFC3339Nano))
+	failOn(t, target, "write a time as", "backup", "restore", dir, "--until", "")
 	file, mend := damageLargestFile(t, dir)
-	fail(t, target, filepath.Base(file), "backup", "restore", dir, "--until", until)
+	failOn(t, target, filepath.Base(file), "backup", "restore", dir, "--until", until)
 	if keys := dump(t, to); len(keys) > 0 {
 		t.Errorf("%d keys of a damaged backup were restored", len(keys))
 	}
 	mend()
-	succeed(t, target, "backup", "restore", dir, "--until", until)
+	succeedOn(t, target, "backup", "restore", dir, "--until", until)
 	compareDumps(t, dump(t, to), want)
 
 	// Into the cluster itself: the wrong value is replaced, by a version that does not go back.
@@ -149,7 +149,7 @@ func TestRestoreUntilJustBeforeAMistake(t *testing.T) {
 	watch, err := from.Watch(ctx, client.KeyRange{})
 	must(t, err)
 	defer watch.Close()
-	succeed(t, source, "backup", "restore", dir, "--until", until, "--force")
+	succeedOn(t, source, "backup", "restore", dir, "--until", until, "--force")
 	if change, err := watch.Next(ctx); !errors.Is(err, client.ErrCompacted) {
 		t.Errorf("a watch is not told that it missed the restore: %+v, %v", change, err)
 	}
@@ -189,7 +189,7 @@ func withEndpoints(c *cluster.Cluster, args []string) []string {
 	return slices.Concat(args, []string{"--endpoints", strings.Join(c.Endpoints(), ",")})
 }
 
-func succeed(t *testing.T, c *cluster.Cluster, args ...string) string {
+func succeedOn(t *testing.T, c *cluster.Cluster, args ...string) string {
 	t.Helper()
 	status, stdout, stderr := ostraka(t, "", withEndpoints(c, args)...)
 	if status != 0 {
@@ -198,7 +198,7 @@ func succeed(t *testing.T, c *cluster.Cluster, args ...string) string {
 	return stdout
 }
 
-func fail(t *testing.T, c *cluster.Cluster, says string, args ...string) {
+func failOn(t *testing.T, c *cluster.Cluster, says string, args ...string) {
 	t.Helper()
 	status, stdout, stderr := ostraka(t, "", withEndpoints(c, args)...)
 	if status == 0 || !strings.Contains(stdout+stderr, says) {
