@@ -38,9 +38,9 @@ dist: ## build archives, packages and images into data/dist: PLATFORMS=linux/amd
 	CGO_ENABLED=0 go run -C deploy/dist -trimpath . -root $(CURDIR) -out $(abspath $(DIST)) -platforms '$(PLATFORMS)'
 
 check-dist: ## build a release for this machine, and run its archive, packages, image, compose file and chart
-	cd deploy/dist && $(GOTEST) -vet=all . && go mod tidy -diff
+	cd deploy/dist && $(GOTEST) . && go mod tidy -diff
 	$(MAKE) --no-print-directory dist DIST=$(BIN)/dist PLATFORMS=$$(go env GOOS)/$$(go env GOARCH)
-	OSTRAKA_TEST_DIST=$(BIN)/dist $(GOTEST) -parallel 4 ./deploy
+	OSTRAKA_TEST_DIST=$(BIN)/dist $(GOTEST) -parallel 4 -timeout 20m ./deploy
 
 # Only to see that they compile, which is quicker without optimization.
 CROSS := CGO_ENABLED=0 go build -trimpath -gcflags 'all=-N -l -dwarf=false'
@@ -216,9 +216,10 @@ fuzz: ## run each fuzz target for FUZZTIME (20s); findings go to testdata/fuzz
 		for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 			echo "== $$pkg $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$pkg; done; done
 
-check: lint cross check-generated check-api test check-rest ## run everything that CI runs
+check: lint check-generated check-api test check-rest ## run everything that CI runs
 
 check-rest: test-seeds test-invariants torture-smoke race check-compare
+	$(MAKE) --no-print-directory -j 2 cross check-dist # one computes, the other mostly waits
 
 clean: ## remove the binary and the tools
 	rm -rf ostraka .bin

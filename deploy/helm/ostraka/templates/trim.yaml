@@ -13,7 +13,7 @@ metadata:
     helm.sh/hook: pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: 2
+  backoffLimit: 4
   template:
     {{- include "ostraka.jobPod" (dict "chart" . "args" $args) | nindent 4 }}
 {{- end }}
