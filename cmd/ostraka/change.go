@@ -162,13 +162,18 @@ func (a *app) change(ctx context.Context, f *jobFlags, change client.ClusterChan
 	if err != nil {
 		return hintRepeat(err)
 	}
+	return a.finishChange(f.waitContext(ctx, request), f, admin, out)
+}
+
+// finishChange waits for the job of a change that was planned or started, and prints the result.
+func (a *app) finishChange(ctx context.Context, f *jobFlags, admin *client.Admin, out changeOutput) (err error) {
 	if job := out.Job; job != nil && !f.noWait {
 		verb := "started"
 		if out.Joined {
 			verb = "waiting for"
 		}
 		a.say("%s job %d: %s", verb, job.ID, job.Description)
-		if *job, err = a.waitJob(f.waitContext(ctx, request), admin, *job); err != nil {
+		if *job, err = a.waitJob(ctx, admin, *job); err != nil {
 			return err
 		}
 	}

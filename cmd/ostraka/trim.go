@@ -31,7 +31,12 @@ you stop those nodes. With --json it prints one line for each node that it remov
 		if keep < 1 {
 			return cmp.Or(required(cmd, "nodes"), usagef("--nodes must be at least 1"))
 		}
-		removals, err := a.startTrim(cmd.Context(), f, args[0], keep)
+		request, admin, end, err := a.admin(cmd.Context(), f.connection)
+		if err != nil {
+			return err
+		}
+		defer end()
+		removals, err := startTrim(request, admin, args[0], keep, f.dryRun)
 		if err != nil {
 			return hintRepeat(err)
 		}
@@ -39,7 +44,7 @@ you stop those nodes. With --json it prints one line for each node that it remov
 			return a.print("nothing to do")
 		}
 		for _, removal := range removals {
-			if err := a.change(cmd.Context(), f, removal); err != nil {
+			if err := a.finishChange(f.waitContext(cmd.Context(), request), f, admin, removal); err != nil {
 				return err
 			}
 		}
@@ -49,12 +54,7 @@ you stop those nodes. With --json it prints one line for each node that it remov
 }
 
 // startTrim checks every removal, and then starts them together, so that no data moves to a node that is next to go.
-func (a *app) startTrim(ctx context.Context, f *jobFlags, prefix string, keep int) ([]client.RemoveNode, error) {
-	ctx, admin, end, err := a.admin(ctx, f.connection)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
+func startTrim(ctx context.Context, admin *client.Admin, prefix string, keep int, dryRun bool) ([]changeOutput, error) {
 	status, err := admin.Status(ctx)
 	if err != nil {
 		return nil, err
@@ -63,20 +63,25 @@ func (a *app) startTrim(ctx context.Context, f *jobFlags, prefix string, keep in
 		return nil, fmt.Errorf("%w: the node that answered does not know the cluster's nodes", client.ErrUnavailable)
 	}
 	removals, err := surplusNodes(status.Nodes, prefix, keep)
-	if err != nil || f.dryRun {
-		return removals, err
+	if err != nil {
+		return nil, err
 	}
-	for _, removal := range removals {
-		if _, err := admin.PlanChange(ctx, removal); err != nil {
+	results := make([]changeOutput, len(removals))
+	for i, removal := range removals {
+		results[i].DryRun = dryRun
+		if results[i].Plan, err = admin.PlanChange(ctx, removal); err != nil {
 			return nil, err
 		}
 	}
-	for _, removal := range removals {
-		if _, err := admin.StartChange(ctx, removal); err != nil {
+	if dryRun {
+		return results, nil
+	}
+	for i, removal := range removals {
+		if results[i].ChangeResult, err = admin.StartChange(ctx, removal); err != nil {
 			return nil, err
 		}
 	}
-	return removals, nil
+	return results, nil
 }
 
 // surplusNodes fails if no node is numbered: the prefix is then wrong, or the cluster.
