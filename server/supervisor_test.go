@@ -12,6 +12,9 @@ import (
 )
 
 func TestRejoinIfRemoved(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a node joins three times")
+	}
 	inJobCluster(t, 4, 3, 1, 10, func(c *jobCluster) {
 		const joiner = 3
 		cfg := &c.configs[joiner]
