@@ -69,7 +69,7 @@ func (l *counterLoad) end() int64 {
 	return l.done.Load()
 }
 
-func succeed(t *testing.T, args ...string) (stdout string) {
+func outputOfCommand(t *testing.T, args ...string) (stdout string) {
 	t.Helper()
 	status, stdout, stderr := ostraka(t, "", args...)
 	if status != 0 {
@@ -101,11 +101,11 @@ func TestMoveToTLS(t *testing.T) {
 	}
 	configure("")
 	c := startCluster(t, cluster.Options{HTTP: true, ServerArgs: []string{"--config", config}})
-	succeed(t, "cert", "create-ca", "--certs-dir", dir)
-	succeed(t, "cert", "create-client", "root", "--certs-dir", dir)
+	outputOfCommand(t, "cert", "create-ca", "--certs-dir", dir)
+	outputOfCommand(t, "cert", "create-client", "root", "--certs-dir", dir)
 	for _, p := range c.Nodes() {
 		host, _, _ := net.SplitHostPort(p.Address)
-		succeed(t, "cert", "create-node", p.ID, "--hosts", host, "--certs-dir", dir)
+		outputOfCommand(t, "cert", "create-node", p.ID, "--hosts", host, "--certs-dir", dir)
 	}
 	roll := func(step string, load *counterLoad, opts ...client.Option) {
 		configure(step)
@@ -134,7 +134,7 @@ func TestMoveToTLS(t *testing.T) {
 	total += secure.end()
 
 	endpoints := "--endpoints=" + strings.Join(c.Endpoints(), ",")
-	if got := succeed(t, "get", "counter", endpoints, "--config", config); got != fmt.Sprint(total) {
+	if got := outputOfCommand(t, "get", "counter", endpoints, "--config", config); got != fmt.Sprint(total) {
 		t.Errorf("the counter is %s after %d increments", got, total)
 	}
 	if status, _, stderr := ostraka(t, "", "get", "counter", endpoints); status != 1 || !strings.Contains(stderr, "requires TLS") {
@@ -241,8 +241,8 @@ func TestDevSecure(t *testing.T) {
 			t.Fatal(err)
 		}
 		set := []string{"set", "k", "v", "--endpoints", ready.Endpoints[0], "--certs-dir", ready.CertsDir}
-		succeed(t, set...)
-		succeed(t, "cert", "create-client", "stranger", "--overwrite", "--certs-dir", ready.CertsDir)
+		outputOfCommand(t, set...)
+		outputOfCommand(t, "cert", "create-client", "stranger", "--overwrite", "--certs-dir", ready.CertsDir)
 		if status, _, stderr := ostraka(t, "", append(set, "--user", "stranger")...); !strings.Contains(stderr, "stranger") {
 			t.Errorf("a certificate without a user: status %d: %s", status, stderr)
 		}
