@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/proto/certs"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 func (a *app) certCommand() *cobra.Command {
@@ -122,7 +121,7 @@ at the hosts that it names, so include that of the node's advertised address and
 		if len(hosts) == 0 {
 			return usagef("--hosts is required: the names and IP addresses at which clients reach the node")
 		}
-		id := shard.NodeID(args[0])
+		id := certs.NodeID(args[0])
 		return a.createPair(&f, f.dir.Node(id), func(ca *certs.CA, lifetime time.Duration) (*certs.Pair, error) {
 			return ca.Node(id, hosts, lifetime)
 		})

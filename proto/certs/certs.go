@@ -29,6 +29,9 @@ var (
 	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._@-]{0,63}$`)
 )
 
+// NodeID is shard.NodeID, for tools that know nothing else of shards.
+type NodeID = shard.NodeID
+
 // NodeURI returns the subject alternative name of a node's certificate.
 func NodeURI(id shard.NodeID) *url.URL {
 	return &url.URL{Scheme: nodeScheme, Host: "node", Path: "/" + string(id)}
