@@ -138,8 +138,9 @@ func (e *engine) addHost(names ...string) *netns {
 	e.hosts++
 	n := newNetns(e.t)
 	n.ip = fmt.Sprint("10.0.0.", e.hosts)
+	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), n.file.Fd())
 	e.bridge.configure(e.t,
-		fmt.Sprintf("link add name v%d type veth peer name eth0 netns /proc/%d/fd/%d", e.hosts, os.Getpid(), n.file.Fd()),
+		fmt.Sprintf("link add name v%d type veth peer name eth0 netns %s", e.hosts, path),
 		fmt.Sprintf("link set v%d master br0 up", e.hosts))
 	n.configure(e.t, "address add "+n.ip+"/24 dev eth0", "link set eth0 up")
 	line := fmt.Sprintln(n.ip, strings.Join(names, " "))

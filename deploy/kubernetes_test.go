@@ -156,7 +156,8 @@ func newKubernetes(t *testing.T) *kubernetes {
 	k := &kubernetes{engine: newEngine(t), secrets: make(map[string]string), claims: make(map[string]string)}
 	all := render(t)
 	for i := range podsMax {
-		names := []string{fmt.Sprint(all[statefulSet].Metadata.Name, "-", i, ".", all[statefulSet].Spec.ServiceName, domain)}
+		set := all[statefulSet]
+		names := []string{fmt.Sprint(set.Metadata.Name, "-", i, ".", set.Spec.ServiceName, domain)}
 		if i == 0 { // any ready pod would do
 			names = append(names, all[clientService].Metadata.Name+domain)
 		}
@@ -294,5 +295,6 @@ func (k *kubernetes) volume(v volumeSpec, fsGroup int) string {
 // createCA makes the secret "ca".
 func (k *kubernetes) createCA() {
 	k.secrets["ca"] = k.t.TempDir()
-	run(k.t, filepath.Join(k.image.root, k.image.Config.Entrypoint[0]), "cert", "create-ca", "--certs-dir", k.secrets["ca"])
+	binary := filepath.Join(k.image.root, k.image.Config.Entrypoint[0])
+	run(k.t, binary, "cert", "create-ca", "--certs-dir", k.secrets["ca"])
 }

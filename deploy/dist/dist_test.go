@@ -15,7 +15,8 @@ import (
 // The tests of the parent folder run what a real release holds.
 
 func smallRelease(t *testing.T) (*release, []file) {
-	r := &release{root: "../..", work: t.TempDir(), version: "v1.2.3-rc.1+dirty", commit: "abc", time: time.Unix(1e9, 0)}
+	r := &release{root: "../..", work: t.TempDir(), version: "v1.2.3-rc.1+dirty", commit: "abc",
+		time: time.Unix(1e9, 0)}
 	return r, []file{{name: "bin/ostraka", mode: 0o755, data: []byte("binary")}, regular(zshCompletion, []byte("text"))}
 }
 
@@ -46,7 +47,8 @@ func TestImageIsValidInBothFormats(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	docker, err := tarball.Image(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(a.data)), nil }, nil)
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(a.data)), nil }
+	docker, err := tarball.Image(open, nil)
 	if err == nil {
 		err = validate.Image(docker)
 	}

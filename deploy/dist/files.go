@@ -42,7 +42,8 @@ func pack(files []file, at time.Time) ([]byte, error) {
 	w := tar.NewWriter(&b)
 	for _, f := range slices.CompactFunc(all, func(a, b file) bool { return a.name == b.name }) {
 		// The writer takes the entry's type from its name.
-		header := &tar.Header{Name: f.name, Mode: f.mode, Uid: f.owner, Gid: f.owner, Size: int64(len(f.data)), ModTime: at}
+		header := &tar.Header{Name: f.name, Mode: f.mode, Uid: f.owner, Gid: f.owner, Size: int64(len(f.data)),
+			ModTime: at}
 		if err := w.WriteHeader(header); err != nil {
 			return nil, err
 		}

@@ -1,5 +1,5 @@
-// Command dist builds a release: for each platform an archive, and for Linux also a .deb, an .rpm and a container image,
-// with one file of checksums. It needs only Go and git. `make dist` runs it.
+// Command dist builds a release: for each platform an archive, and for Linux also a .deb, an .rpm and a container
+// image, with one file of checksums. It needs only Go and git. `make dist` runs it.
 //
 // Every time in the output is that of the commit, so one commit and one Go version give the same bytes.
 //

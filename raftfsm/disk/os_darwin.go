@@ -18,7 +18,8 @@ func (f osFile) Preallocate(size int64) error {
 	}
 	// F_PREALLOCATE counts from the end of what is allocated, and leaves the length alone.
 	const blockBytes = 512
-	missing := unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: size - stat.Blocks*blockBytes}
+	missing := unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE,
+		Length: size - stat.Blocks*blockBytes}
 	for missing.Length > 0 {
 		switch err := unix.FcntlFstore(f.Fd(), unix.F_PREALLOCATE, &missing); err {
 		case unix.EINTR:
