@@ -40,6 +40,9 @@ func TestEveryReasonHasItsError(t *testing.T) {
 		ostrakapb.Reason_REASON_NO_LEASE:         ErrLeaseLost,
 		ostrakapb.Reason_REASON_TOO_OLD:          ErrTooOld,
 		ostrakapb.Reason_REASON_VIEW_LOST:        ErrScanLost,
+
+		ostrakapb.Reason_REASON_UNAUTHENTICATED:   ErrUnauthenticated,
+		ostrakapb.Reason_REASON_PERMISSION_DENIED: ErrPermissionDenied,
 	}
 	for number, name := range ostrakapb.Reason_name {
 		reason := ostrakapb.Reason(number)
