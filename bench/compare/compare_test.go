@@ -151,7 +151,7 @@ func TestADeadNodeIsNoticed(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	opts := options{keys: 10, valueSize: 8, duration: 50 * time.Millisecond}
+	opts := options{keys: 10, batch: 1, valueSize: 8, duration: 50 * time.Millisecond}
 	load := opts.load(cell{writes, 2}, 0)
 	if _, err := c.drive(ctx, load, e); err != nil {
 		t.Fatal(err)
