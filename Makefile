@@ -42,8 +42,8 @@ check-dist: ## build a release for this machine, and run its archive, packages, 
 	$(MAKE) --no-print-directory dist DIST=$(BIN)/dist PLATFORMS=$$(go env GOOS)/$$(go env GOARCH)
 	OSTRAKA_TEST_DIST=$(BIN)/dist $(GOTEST) -parallel 4 -timeout 20m ./deploy
 
-# Only to see that they compile, which is quicker without optimization.
-CROSS := CGO_ENABLED=0 go build -trimpath -gcflags 'all=-N -l -dwarf=false'
+# Only to see that they compile, which is quicker without optimization and with fewer garbage collections.
+CROSS := GOGC=400 CGO_ENABLED=0 go build -trimpath -gcflags 'all=-N -l -dwarf=false'
 
 cross: ## compile the binary and clienttest for macOS and arm64, and the client for Windows
 	GOOS=darwin GOARCH=arm64 $(CROSS) ./cmd/ostraka ./client/clienttest
