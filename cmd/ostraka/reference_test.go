@@ -113,14 +113,15 @@ these too when they come from its nodes.
 func configurationPage(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString(configurationIntro)
-	for _, section := range []struct{ title, command string }{
-		{"Client commands", "get"}, {"server", "server"}, {"dev", "dev"},
+	for _, section := range []struct{ title, command, prefix string }{
+		{"Client commands", "get", ""}, {"server", "server", ""}, {"dev", "dev", ""}, {"backup", "backup list", "s3-"},
 	} {
 		fmt.Fprintf(&b, "\n## %s\n\n| Flag and TOML key | Environment | Default | Meaning |\n| --- | --- | --- | --- |\n",
 			section.title)
-		cmd, _, _ := root.Find([]string{section.command})
+		cmd, _, _ := root.Find(strings.Fields(section.command))
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if name, text, byDefault := describeFlag(f); isSetting(f) && f.Name != flagConfig {
+			if isSetting(f) && f.Name != flagConfig && strings.HasPrefix(f.Name, section.prefix) {
+				name, text, byDefault := describeFlag(f)
 				fmt.Fprintf(&b, "| ´%s´ | ´%s´ | %s | %s |\n", name, variable(f.Name), byDefault, text)
 			}
 		})
@@ -128,7 +129,7 @@ func configurationPage(root *cobra.Command) string {
 	return strings.ReplaceAll(b.String()+configurationEnd, "´", "`")
 }
 
-// The page has sections for three commands. No other may have a setting of its own.
+// The page has sections for four commands. No other may have a setting of its own.
 func TestEverySettingIsInTheReference(t *testing.T) {
 	root := (&app{}).newRoot()
 	page := configurationPage(root)
