@@ -30,13 +30,11 @@ func TestMain(m *testing.M) {
 func playNode(args []string) {
 	stubborn := strings.Contains(strings.Join(args, " "), "--log-level stubborn")
 	signals := make(chan os.Signal, 1)
-	if stubborn {
-		signal.Ignore(syscall.SIGTERM)
-	} else {
-		signal.Notify(signals, syscall.SIGTERM)
-	}
+	signal.Notify(signals, syscall.SIGTERM)
 	fmt.Fprintf(os.Stderr, "started with %s; OSTRAKA_ID is %q\n", strings.Join(args, " "), os.Getenv("OSTRAKA_ID"))
-	<-signals
+	for <-signals; stubborn; {
+		<-signals
+	}
 	fmt.Fprint(os.Stdout, "draining")
 }
 
