@@ -216,10 +216,10 @@ fuzz: ## run each fuzz target for FUZZTIME (20s); findings go to testdata/fuzz
 		for target in $$(go test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 			echo "== $$pkg $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x $$pkg; done; done
 
-check: lint check-generated check-api test check-rest ## run everything that CI runs
+check: lint check-generated check-api test check-rest cross ## run everything that CI runs
 
-check-rest: test-seeds test-invariants torture-smoke race check-compare
-	$(MAKE) --no-print-directory -j 2 cross check-dist # one computes, the other mostly waits
+check-rest: test-seeds test-invariants torture-smoke race
+	$(MAKE) --no-print-directory -j 2 check-compare check-dist # each waits about half of the time
 
 clean: ## remove the binary and the tools
 	rm -rf ostraka .bin
