@@ -12,8 +12,15 @@ type Changes struct {
 	*store.History
 	// Ended is closed when the replica stops or begins another life: no more changes come to this history.
 	Ended <-chan struct{}
-	// WallOffset returns what Read.WallOffset does.
-	WallOffset func() store.Time
+	life  *life
+}
+
+// WallOffset returns what Read.WallOffset does; 0 for a history that belongs to no replica.
+func (c Changes) WallOffset() store.Time {
+	if c.life == nil {
+		return 0
+	}
+	return c.life.wallOffset()
 }
 
 // Changes returns the replica's history. It begins anew when the replica does, behind the snapshot that it starts from, and goes on
@@ -26,7 +33,7 @@ func (g *Group) Changes() (Changes, error) {
 	if m.History() == nil {
 		return Changes{}, ErrNoHistory
 	}
-	return Changes{History: m.History(), Ended: l.ctx.Done(), WallOffset: l.wallOffset}, nil
+	return Changes{History: m.History(), Ended: l.ctx.Done(), life: l}, nil
 }
 
 // Position returns a position in the shard's changes that lies behind all writes acknowledged before the call, and before all that

@@ -218,8 +218,8 @@ func nodeDialOptions(self string) []grpc.DialOption {
 }
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
-func (self nodeCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	md := map[string]string{nodeKey: string(self)}
+func (c nodeCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	md := map[string]string{nodeKey: string(c)}
 	if id := auth.FromContext(ctx); id != nil {
 		_ = id.Login(ctx) // if it fails, the other node asks for a retry
 		if delegation := id.Delegation(); delegation != "" {

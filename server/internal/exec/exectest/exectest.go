@@ -180,7 +180,7 @@ func (r *Replica) SlotsState() raftfsm.SlotsState {
 func (r *Replica) Changes() (raftfsm.Changes, error) {
 	r.Lock()
 	defer r.Unlock()
-	return raftfsm.Changes{History: r.History, Ended: r.Ended, WallOffset: reader{}.WallOffset}, r.ChangesErr
+	return raftfsm.Changes{History: r.History, Ended: r.Ended}, r.ChangesErr
 }
 
 func (r *Replica) Position(context.Context) (store.Position, error) {
