@@ -143,9 +143,11 @@ func TestRangesMustLieWithinPrefixes(t *testing.T) {
 // newSession returns the header of a session's first write to a key's shard.
 func (k caller) newSession(key []byte) *pb.Header {
 	h := &pb.Header{ClientId: bytes.Repeat([]byte{7}, 16), Request: 1, OpenSession: true}
-	_, err := k.Set(k.ctx, &pb.SetRequest{Header: h, Key: key})
+	for ; h.SessionBorn == 0; time.Sleep(time.Millisecond) { // a new shard has no time yet
+		_, err := k.Set(k.ctx, &pb.SetRequest{Header: h, Key: key})
+		h.SessionBorn = status.Convert(err).Details()[0].(*pb.ErrorDetail).GetShardTimeMs()
+	}
 	h.OpenSession, h.LowestUnanswered = false, 1
-	h.SessionBorn = status.Convert(err).Details()[0].(*pb.ErrorDetail).GetShardTimeMs()
 	return h
 }
 
