@@ -181,8 +181,8 @@ TORTURE ?=
 torture: build ## inject faults into a real cluster: MINUTES (5), SEED, TORTURE='-only isolate'
 	go run ./bench/torture -binary $(CURDIR)/ostraka -dir $(CURDIR)/data/torture -minutes $(MINUTES) -seed $(SEED) -ledger docs/torture-ledger.md $(TORTURE)
 
-RUNS ?= 3
-torture-moving: build ## torture RUNS (3) clusters side by side, with moves running all the time: MINUTES (5)
+RUNS ?= 2
+torture-moving: build ## torture RUNS (2) clusters with moves running all the time, a core for each: MINUTES (5)
 	go build -o $(BIN)/torture ./bench/torture
 	mkdir -p data
 	seq $(RUNS) | xargs -P $(RUNS) -I {} sh -c '$(BIN)/torture -binary ostraka -dir data/torture-{} -moving -rate 300 \
