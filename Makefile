@@ -87,8 +87,11 @@ test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestRecoveryCutOff(Anywhere|InTheMetaGroup)
 RACE := CGO_ENABLED=1 $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
 
+# These packages run on their own below, have no concurrency, or only measure.
+NOT_RACED_PACKAGES := /(raftfsm|e2e|shard|balance|records|deploy|ostraka-db/ostraka)$$|/bench/
+
 race: ## run the short tests with the race detector, also in the processes they start
-	$(RACE) $$(go list ./... | grep -vE '/(raftfsm|e2e)$$')
+	$(RACE) $$(go list ./... | grep -vE '$(NOT_RACED_PACKAGES)')
 	$(MAKE) --no-print-directory -j 2 race-raftfsm race-e2e # one computes, the other mostly waits
 
 # One processor: in Go 1.26 the timers of a synctest bubble share one race context, and the detector crashes when two

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/simnet"
 	"github.com/ostraka-db/ostraka/store"
 )
@@ -17,7 +18,7 @@ func TestReapingKeepsToItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const share = 2
 		keys := 4000
-		if raceDetector {
+		if testseed.Race() {
 			keys = 1000
 		}
 		c := newTestCluster(t, 3, 3, 1, func(cfg *Config) { cfg.Reaping.Share = share })

@@ -134,7 +134,7 @@ func TestForgetfulWithoutAVote(t *testing.T) {
 // Machines stop one after the other, others are killed or cut off meanwhile, and clients write. Nothing that was acknowledged is lost, and
 // every replica keeps its id.
 func TestForgetfulUnderFaults(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("as TestReplacementsUnderFaults")
 	}
 	seeds := testseed.New(t)

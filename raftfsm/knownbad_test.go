@@ -11,7 +11,7 @@ import (
 // The tests that guard what a build may lack are worth something only if they fail where it does: each switch of
 // package knownbad takes one out, and the test named beside it must notice.
 func TestKnownBadBuilds(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("what it builds has no race detector")
 	}
 	binary := knownbadtest.Build(t)

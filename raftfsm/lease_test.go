@@ -205,7 +205,7 @@ func TestLeaseReadsAreLinearizable(t *testing.T) {
 		}
 		random := rand.New(rand.NewPCG(1, 2))
 		rounds := testseed.Effort(8, 24)
-		if raceDetector {
+		if testseed.Race() {
 			rounds = 4 // one of each kind
 		}
 		for round := range rounds {

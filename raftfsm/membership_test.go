@@ -783,7 +783,7 @@ func TestPendingChangeHoldsNobodyUp(t *testing.T) {
 // Replicas lose their data one after the other and are replaced while nodes are cut off, killed and lose power at any
 // moment of it, and while clients write. Each replacement ends, and nothing that was acknowledged is lost.
 func TestReplacementsUnderFaults(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("too slow with the race detector")
 	}
 	rounds := testseed.Effort(1, 2)

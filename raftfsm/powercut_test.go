@@ -342,13 +342,10 @@ func slicesOf(rng *rand.Rand, nodes []*testNode, n int) []*testNode {
 	return picked
 }
 
-// raceDetector is set in builds with -race.
-var raceDetector bool
-
 // oneGoroutine skips a long test that has just one, and so can have no race.
 func oneGoroutine(t *testing.T) {
 	t.Helper()
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("it has one goroutine")
 	}
 }
@@ -356,13 +353,13 @@ func oneGoroutine(t *testing.T) {
 // slowWithRace skips a test that the race detector makes take long, where another one drives the same code.
 func slowWithRace(t *testing.T, other string) {
 	t.Helper()
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip(other + " drives the same code")
 	}
 }
 
 func TestPowerCuts(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("too slow with the race detector")
 	}
 	rounds := testseed.Effort(1, 3)

@@ -91,7 +91,7 @@ func flips(t *testing.T, path string, good []byte, every int, check func(at int)
 // Each byte of the meta group's log is flipped: it is found damaged and named, or all of its entries are as they were. Some of them came in the
 // place of others, so that older pages with these lie around.
 func TestFlippedMetaLogBytes(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("-race brings checkptr, which ends the process where bolt follows a rotten offset; this runs without it")
 	}
 	for _, c := range []struct{ entries, dataBytes, every int }{{12, 20, 1}, {60, 400, 25}} { // in one page, and in many

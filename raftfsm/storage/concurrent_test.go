@@ -177,7 +177,7 @@ func (b *busyLog) compare(when string) {
 // and the log holds what raft's own store in memory does.
 func TestLogIsSharedByRaftsGoroutines(t *testing.T) {
 	rounds, turns := 10, 300
-	if testing.Short() || raceDetector {
+	if testing.Short() || testseed.Race() {
 		rounds, turns = 4, 150
 	}
 	for name, group := range map[string]shard.ID{"shard": testGroup, "meta": shard.MetaGroup} {

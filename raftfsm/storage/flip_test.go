@@ -1,14 +1,15 @@
 package storage
 
-import "testing"
+import (
+	"testing"
 
-// raceDetector is set in builds with -race.
-var raceDetector bool
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
+)
 
 // Each byte of the records' file is flipped: the replica comes back with its vote, or it doesn't come back and the file is named. bolt checks only its
 // meta pages, so this is what two copies with checksums are for.
 func TestFlippedBoltBytes(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("-race brings checkptr, which ends the process where bolt follows a rotten offset; this runs without it")
 	}
 	g := newRig(t, Config{Dir: t.TempDir(), NoSync: true})

@@ -4,12 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad/knownbadtest"
 )
 
 // A replica that forgets its votes must be noticed by the test that guards them.
 func TestKnownBadBuilds(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("what it builds has no race detector")
 	}
 	const guard = "TestVotesSurviveACrashAtEachWrite"

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -57,7 +58,7 @@ func TestRottenMetaEntry(t *testing.T) {
 // Half of the used pages of the meta group's log are rotten: it is found damaged, or it was of none of the pages in use and
 // every entry is there. bolt panics at what it finds; the node must not.
 func TestGarbledMetaLog(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("-race brings checkptr, which ends the process where bolt follows a rotten offset; this runs without it")
 	}
 	found := 0
@@ -100,7 +101,7 @@ func TestGarbledMetaLog(t *testing.T) {
 // The second copy of the records can't be got at: the replicas that the node had are refused for good, also the one whose first copy could pass for
 // one that is ahead by a write, and others may take their place. Where nobody says which those are, the node does not open.
 func TestUnreadableRecords(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("-race brings checkptr, which ends the process where bolt follows a rotten offset; this runs without it")
 	}
 	for name, from := range map[string]int{"all": 0, "all but the first pages": 2 * os.Getpagesize()} {

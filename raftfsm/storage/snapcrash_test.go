@@ -400,7 +400,7 @@ func (f *follower) goOn(t *testing.T, g *rig, what string, left *disk.Mem, memor
 // OSTRAKA_CRASH_HITS says how often.
 func TestSnapshotCrashPoints(t *testing.T) {
 	times := testseed.Effort(4, 20)
-	if raceDetector {
+	if testseed.Race() {
 		times = 1
 	}
 	if n, err := strconv.Atoi(os.Getenv("OSTRAKA_CRASH_HITS")); err == nil {

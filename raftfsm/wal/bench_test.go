@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -111,7 +112,7 @@ func appendBatches(t testing.TB, l *Log, size, n int) {
 }
 
 func TestAppendDoesNotAllocate(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("the race detector allocates")
 	}
 	l := open(t, testConfigOf(t, disk.NewMem()))

@@ -184,7 +184,7 @@ var wantPoints = []string{
 // written, segments rotated, recycled, purged and copied, and while it is closed. OSTRAKA_CRASH_HITS says how often.
 func TestCrashPoints(t *testing.T) {
 	times := testseed.Effort(4, 20)
-	if raceDetector {
+	if testseed.Race() {
 		times = 1
 	}
 	if n, err := strconv.Atoi(os.Getenv("OSTRAKA_CRASH_HITS")); err == nil {

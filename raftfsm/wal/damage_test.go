@@ -135,7 +135,7 @@ func TestFlippedBits(t *testing.T) {
 			t.Logf("seed %d", seed)
 			rng := rand.New(rand.NewPCG(seed, 0))
 			stride := testseed.Effort(10, 1)
-			if testing.Short() || raceDetector {
+			if testing.Short() || testseed.Race() {
 				stride = 100
 			}
 			durable, least := int64(0), -1
@@ -213,7 +213,7 @@ func TestTornTail(t *testing.T) {
 	durable, least := upToMark(t, left, states)
 	rng := rand.New(rand.NewPCG(3, 4))
 	stride := int64(1)
-	if testing.Short() || raceDetector {
+	if testing.Short() || testseed.Race() {
 		stride = 7
 	}
 	for at := durable; at <= c.end; at += stride {

@@ -138,7 +138,7 @@ func mustFail(t *testing.T, what string, l *Log, failure error) {
 // Every kind of call fails once: with an error of the disk, and where nothing is being made in advance, with a full one.
 func TestFailingDisk(t *testing.T) {
 	times := 4
-	if testing.Short() || raceDetector {
+	if testing.Short() || testseed.Race() {
 		times = 1
 	}
 	seed := testseed.New(t).Uint64()
@@ -531,7 +531,7 @@ func TestCloseRacesAppends(t *testing.T) {
 
 // What no segment could hold is refused.
 func TestTooLarge(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("its checks of pointers see through the trick")
 	}
 	l := open(t, testConfig(t, newMem(t)))

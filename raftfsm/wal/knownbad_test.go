@@ -4,13 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad/knownbadtest"
 )
 
 // The tests that guard what the log promises are worth something only if they fail where a measure is missing: each switch
 // of package knownbad takes one out, and the test named beside it must notice.
 func TestKnownBadBuilds(t *testing.T) {
-	if raceDetector {
+	if testseed.Race() {
 		t.Skip("what it builds has no race detector")
 	}
 	binary := knownbadtest.Build(t)

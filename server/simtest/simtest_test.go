@@ -12,6 +12,8 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -121,7 +123,10 @@ func report(t *testing.T, seed uint64, r *Result) {
 }
 
 // raceDetector is on where the tests were built with it.
-var raceDetector bool
+var raceDetector = func() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}()
 
 // TestSmoke has always the same scripts.
 func TestSmoke(t *testing.T) {

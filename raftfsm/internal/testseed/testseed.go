@@ -10,6 +10,8 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
+	"slices"
 	"testing"
 )
 
@@ -22,6 +24,13 @@ func Effort[T any](usual, long T) T {
 		return long
 	}
 	return usual
+}
+
+// Race reports whether the test was built with the race detector. A build tag could tell too, but the linters would
+// then analyze all dependencies of the package a second time.
+func Race() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
 // New returns a generator whose numbers depend only on the test's name and OSTRAKA_TEST_SEED. A test that needs

@@ -1,5 +1,0 @@
-//go:build race
-
-package raftfsm
-
-func init() { raceDetector = true }
