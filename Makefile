@@ -83,8 +83,9 @@ test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade' -v -count 1
 
 # Long tests that add nothing under the race detector:
-# the store's have one goroutine, and shorter tests run the same recoveries.
+# the store's have one goroutine, and shorter tests run the same recoveries, reads, watches and bootstraps.
 NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestRecoveryCutOff(Anywhere|InTheMetaGroup)
+NOT_RACED := $(NOT_RACED)|TestReadLevels|TestSlowWatchIsCompacted|TestBootstrapCutOff
 RACE := CGO_ENABLED=1 $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
 
 # These packages run on their own below, have no concurrency, or only measure.
