@@ -18,7 +18,9 @@ import (
 
 // A client asks for many large values, and takes no answer at first. The node does not hold them all; and they come when they are taken.
 func TestAnswersThatNobodyTakes(t *testing.T) {
-	f := serve(t, newFakeNode(t))
+	node := newFakeNode(t)
+	node.limits.RequestTimeout = time.Hour // the last call waits for all others
+	f := serve(t, node)
 	const valueBytes, asked = 8 << 20, 40
 	key := []byte("k")
 	f.replicas.Of(f.node.m, "k").Store.Apply(uint16(shard.SlotOf(key)), &store.Op{Kind: store.OpSet, Key: key, Value: make([]byte, valueBytes)})
