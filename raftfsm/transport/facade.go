@@ -355,8 +355,11 @@ func (f *Facade) call(address raft.ServerAddress, args, resp any, opts callOptio
 		if !until.pause(pause) {
 			return err
 		}
+		refusal := err
 		if _, err = f.ask(until, to, withoutEntries(args), w, opts); err == nil {
 			answer, err = f.ask(until, to, args, w, opts)
+		} else if errors.Is(err, ErrTimeout) {
+			return refusal // it says more
 		}
 	}
 	if err != nil {
