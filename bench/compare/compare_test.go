@@ -50,10 +50,10 @@ func nothingLeft(t *testing.T, dir string) {
 // All systems that this machine has, from the command line to the files.
 func TestSideBySide(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts nine processes")
+		t.Skip("starts twelve processes")
 	}
 	dir, out := t.TempDir(), t.TempDir()
-	systems := 3
+	systems := len(systemNames)
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		systems = 2
 	}
@@ -78,13 +78,15 @@ func TestSideBySide(t *testing.T) {
 	if (systems == 2) != strings.Contains(stderr.String(), "apt-get install redis-server") {
 		t.Errorf("what is said of Redis:\n%s", &stderr)
 	}
+	usedCPU := make(map[string]bool) // one short measurement may see no clock tick
 	for _, m := range r.Measurements {
-		if m.Ops == 0 || m.Errors > 0 || m.CPU.Server <= 0 {
+		usedCPU[m.System] = usedCPU[m.System] || m.CPU.Server > 0
+		if m.Ops == 0 || m.Errors > 0 {
 			t.Errorf("%+v", m)
 		}
 	}
 	for _, s := range r.Systems {
-		if s.Version == "" || s.Writes == "" || (s.Name == nameOstraka) != (s.Shards > 0) {
+		if !usedCPU[s.Name] || s.Version == "" || s.Writes == "" || (s.Name == nameOstraka) != (s.Shards > 0) {
 			t.Errorf("%+v", s)
 		}
 		if s.Syncs.Counted && !s.Syncs.onMajority() {

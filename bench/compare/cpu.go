@@ -63,8 +63,8 @@ const (
 )
 
 // awaitQuiet waits until the servers have ended what they do after a load, and everybody else what they do, and reports
-// whether that came about.
-func awaitQuiet(ctx context.Context) (bool, error) {
+// whether that came about. A run that tolerates more noise than quietCores also waits only for that.
+func awaitQuiet(ctx context.Context, noiseMax float64) (bool, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, quietMax, errNotQuiet)
 	defer cancel()
 	for {
@@ -82,7 +82,7 @@ func awaitQuiet(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if after.since(before, nil, nil).Others < quietCores {
+		if after.since(before, nil, nil).Others < max(quietCores, noiseMax) {
 			return true, nil
 		}
 	}

@@ -160,7 +160,7 @@ func (c *comparison) start(ctx context.Context, name string) error {
 
 // measureIdle looks at all systems at once, while none has anything to do.
 func (c *comparison) measureIdle(ctx context.Context) error {
-	if _, err := awaitQuiet(ctx); err != nil {
+	if _, err := awaitQuiet(ctx, c.opts.noiseMax); err != nil {
 		return err
 	}
 	before, err := sampleCPU()
@@ -244,7 +244,7 @@ func (c *comparison) measure(ctx context.Context, t turn) (measurement, error) {
 	r := c.all[slices.IndexFunc(c.all, func(r running) bool { return r.name == t.system })]
 	m := measurement{cell: t.cell, System: t.system, Round: t.round + 1}
 	var err error
-	if m.Quiet, err = awaitQuiet(ctx); err != nil {
+	if m.Quiet, err = awaitQuiet(ctx, c.opts.noiseMax); err != nil {
 		return m, err
 	}
 	cfg := c.opts.load(t.cell, t.round)
