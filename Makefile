@@ -82,9 +82,14 @@ FROM ?= HEAD~1
 test-upgrade: ## test a rolling upgrade and rollback under load: FROM=COMMIT
 	OSTRAKA_TEST_FROM=$(FROM) go test ./cmd/ostraka/e2e -run '^TestRollingUpgrade' -v -count 1
 
-# Long tests that add nothing under the race detector:
-# the store's have one goroutine, and shorter tests run the same recoveries, reads, watches and bootstraps.
-NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestRecoveryCutOff(Anywhere|InTheMetaGroup)
+# Long tests that add nothing under the race detector. make test runs them all.
+# These have one goroutine, or are about sizes and durations:
+NOT_RACED := TestChurn|TestRandomOperations|TestAuditFindsEveryFlippedBit|TestHistoryTellsEveryChange|TestBytesPerKey
+NOT_RACED := $(NOT_RACED)|TestBatchKeepsTheBytesOfALease|TestFirstToExpireBehindLeasesOfItsSlot|TestViewGivesMemoryBack
+NOT_RACED := $(NOT_RACED)|TestAtomicAppendsToSoMuch|TestAnswersToBatchesThatNobodyTakes|TestLeadersStayAtRest
+NOT_RACED := $(NOT_RACED)|TestBusyShardDelaysNoOther|TestScanBringsNoNodeToItsLimit|TestAddressesStayAsGiven
+# Shorter tests run the same recoveries, reads, watches and bootstraps as these:
+NOT_RACED := $(NOT_RACED)|TestRecoveryCutOff(Anywhere|InTheMetaGroup)|TestRecover(FromMixedAges|WhatTheMapLacks)
 NOT_RACED := $(NOT_RACED)|TestReadLevels|TestSlowWatchIsCompacted|TestBootstrapCutOff
 RACE := CGO_ENABLED=1 $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))$$'
 
