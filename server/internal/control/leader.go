@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/shard"
@@ -76,4 +78,26 @@ func (n *Node) Reaches(ctx context.Context, address string, member shard.Node) b
 	self := answer.GetSelf()
 	return err == nil && self.GetNodeId() == string(member.ID) &&
 		(self.GetClusterId() == n.ClusterID() || self.GetAddress() == member.Address)
+}
+
+// OnCurrentState is OnMetaLeader for a call that needs ChangeLevel. local gets the current state, and remote a client
+// that newClient has made.
+func OnCurrentState[C, R any](ctx context.Context, n *Node, forwarded bool, newClient func(grpc.ClientConnInterface) C,
+	local func(*raftfsm.Meta, *raftfsm.ClusterState) (*R, error), remote func(C) (*R, error),
+) (*R, error) {
+	return OnMetaLeader(ctx, n, forwarded,
+		func(meta *raftfsm.Meta) (*R, error) {
+			state, err := meta.CurrentState(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return local(meta, state)
+		},
+		func(conn *grpc.ClientConn) (*R, error) {
+			answer, err := remote(newClient(conn))
+			if status.Code(err) == codes.Unimplemented && n.FormatLevel() < raftfsm.ChangeLevel {
+				return nil, raftfsm.ErrChangeLevel // the leader runs an older build
+			}
+			return answer, err
+		})
 }

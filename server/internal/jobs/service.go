@@ -7,9 +7,6 @@ import (
 	"math"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
@@ -32,21 +29,7 @@ const (
 func onLeader[R any](ctx context.Context, s *Service, forwarded bool,
 	local func(*raftfsm.Meta, *raftfsm.ClusterState) (*R, error), remote func(ostrakapb.ClusterClient) (*R, error),
 ) (*R, error) {
-	return control.OnMetaLeader(ctx, s.node, forwarded,
-		func(meta *raftfsm.Meta) (*R, error) {
-			state, err := meta.CurrentState(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return local(meta, state)
-		},
-		func(conn *grpc.ClientConn) (*R, error) {
-			answer, err := remote(ostrakapb.NewClusterClient(conn))
-			if status.Code(err) == codes.Unimplemented && s.node.FormatLevel() < raftfsm.ChangeLevel {
-				return nil, raftfsm.ErrChangeLevel // the leader runs an older build
-			}
-			return answer, err
-		})
+	return control.OnCurrentState(ctx, s.node, forwarded, ostrakapb.NewClusterClient, local, remote)
 }
 
 // Change implements ostrakapb.ClusterServer.

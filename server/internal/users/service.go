@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -56,21 +54,7 @@ func New(cfg Config) *Service { return &Service{cfg: cfg} }
 func onLeader[R any](ctx context.Context, s *Service, forwarded bool,
 	local func(*raftfsm.Meta, *raftfsm.ClusterState) (*R, error), remote func(ostrakapb.AuthClient) (*R, error),
 ) (*R, error) {
-	return control.OnMetaLeader(ctx, s.cfg.Node, forwarded,
-		func(meta *raftfsm.Meta) (*R, error) {
-			state, err := meta.CurrentState(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return local(meta, state)
-		},
-		func(conn *grpc.ClientConn) (*R, error) {
-			answer, err := remote(ostrakapb.NewAuthClient(conn))
-			if status.Code(err) == codes.Unimplemented && s.cfg.Node.FormatLevel() < raftfsm.AuthLevel {
-				return nil, raftfsm.ErrChangeLevel // the leader runs an older build
-			}
-			return answer, err
-		})
+	return control.OnCurrentState(ctx, s.cfg.Node, forwarded, ostrakapb.NewAuthClient, local, remote)
 }
 
 // WhoAmI implements ostrakapb.AuthServer.
