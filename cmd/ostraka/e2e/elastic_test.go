@@ -125,7 +125,8 @@ func (e *elasticTest) addBallast(ctx context.Context) {
 	e.command("set", "bandwidth", fmt.Sprint(elasticBandwidth))
 }
 
-// command runs `ostraka cluster`, and returns its output. Under faults it repeats a command that was not served.
+// command runs `ostraka cluster`, and returns its output. Under faults it repeats a command that was not served, or that
+// was refused, as a change is while its node is unreachable.
 func (e *elasticTest) command(args ...string) string {
 	e.t.Helper()
 	const unavailable, outcomeUnknown = 5, 6
@@ -135,7 +136,8 @@ func (e *elasticTest) command(args ...string) string {
 		if status == 0 {
 			return stdout
 		}
-		if !e.faulty || status != outcomeUnknown && status != unavailable || time.Since(began) > patience {
+		mayPass := status == outcomeUnknown || status == unavailable || strings.Contains(stderr, "refused: ")
+		if !e.faulty || !mayPass || time.Since(began) > patience {
 			e.t.Fatalf("ostraka %v: status %d\n%s%s", line, status, stdout, stderr)
 		}
 		e.t.Logf("repeating %v: %s", args, stderr)
