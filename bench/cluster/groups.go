@@ -98,6 +98,11 @@ func (g Groups) Wrap(node string) []string {
 	return []string{"sh", "-c", `echo $$ >"$0" && exec "$@"`, filepath.Join(g[node], "cgroup.procs")}
 }
 
+// Add moves a running process into the node's group.
+func (g Groups) Add(node string, pid int) error {
+	return set(filepath.Join(g[node], "cgroup.procs"), fmt.Sprint(pid))
+}
+
 // KilledForMemory counts the processes of a node that the kernel has ended because they took more than their group may.
 func (g Groups) KilledForMemory(node string) (n int) {
 	for _, name := range []string{"memory.events", "memory.oom_control"} { // of version 2, and of 1

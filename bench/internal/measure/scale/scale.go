@@ -119,8 +119,13 @@ func (o options) withClusters(ctx context.Context, running []*subject, use func(
 	}
 	defer func() { err = errors.Join(err, quotas.Remove()) }()
 	spec := local.Options{Binary: o.binary, Nodes: nodes, Shards: nodes * o.shardsPerNode, Replicas: replicas,
-		Wrap: func(node string) []string { return append(quotas.Wrap(group(node)), cluster.Limit(1)...) }}
+		Wrap: func(string) []string { return cluster.Limit(1) }}
 	return local.With(ctx, spec, func(c *local.Cluster) error {
+		for _, p := range c.Nodes() { // only now: on a small quota, the bootstrap would time out
+			if err := quotas.Add(group(p.ID), p.Pid()); err != nil {
+				return err
+			}
+		}
 		cl, err := client.New(ctx, c.Endpoints())
 		if err != nil {
 			return err
