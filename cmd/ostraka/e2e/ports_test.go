@@ -12,7 +12,7 @@ import (
 func freeBasePort(t *testing.T) string {
 	t.Helper()
 	for range 100 {
-		base := 20000 + 100*rand.IntN(400)
+		base := 20000 + 100*rand.IntN(127) // below the ports that the kernel gives to outgoing connections
 		if allFree(base) {
 			return strconv.Itoa(base)
 		}
