@@ -24,21 +24,22 @@ func newRedisClient(address string, connections int) *goredis.Client {
 		ReadTimeout: redisTimeout, MaxRetries: -1, DialerRetries: 1})
 }
 
-// replicationWait is the command that follows writes in the same round trip, and returns once they are replicated.
+// replicationWait follows writes in the same round trip, and returns once they are replicated.
 type replicationWait struct {
-	name    string
-	command []any
+	name     string
+	commands [][]any
 	// promise describes the guarantee, and caveat briefly what it lacks; empty: nothing.
 	promise, caveat string
-	// confirms reports whether the reply gives the guarantee.
+	// confirms reports whether the last reply gives the guarantee.
 	confirms func(*goredis.Cmd) bool
 }
 
-// waitAOF is for servers from 7.2 on.
+// waitAOF is for servers from 7.2 on. A replica can acknowledge a write before it has synced it, and unless it is asked
+// again, reports the sync up to a second later. WAIT takes that first acknowledgement, so that WAITAOF asks again.
 var waitAOF = &replicationWait{
-	name:    "WAITAOF",
-	command: []any{"WAITAOF", 1, 1, replicationWaitMillis},
-	promise: "SET and WAITAOF 1 1 in one round trip: in the append-only files of the primary and one replica, synced",
+	name:     "WAITAOF",
+	commands: [][]any{{"WAIT", 1, replicationWaitMillis}, {"WAITAOF", 1, 1, replicationWaitMillis}},
+	promise:  "SET, WAIT 1 and WAITAOF 1 1 in one round trip: synced at the primary and at one replica",
 	confirms: func(reply *goredis.Cmd) bool {
 		synced, err := reply.Int64Slice()
 		return err == nil && len(synced) == 2 && synced[0] >= 1 && synced[1] >= 1
@@ -47,8 +48,8 @@ var waitAOF = &replicationWait{
 
 // waitMemory is for older ones.
 var waitMemory = &replicationWait{
-	name:    "WAIT",
-	command: []any{"WAIT", 1, replicationWaitMillis},
+	name:     "WAIT",
+	commands: [][]any{{"WAIT", 1, replicationWaitMillis}},
 	promise: "SET and WAIT 1 in one round trip: synced at the primary, and received by one replica. WAIT does NOT wait " +
 		"for the replica's fsync: this server has no WAITAOF (7.2 and later do), so Redis promises less here",
 	caveat: "WAIT 1: synced only at the primary",
@@ -162,7 +163,9 @@ func (t *redisTarget) roundTrip(ctx context.Context, calls ...*redisCall) {
 	}
 	var wait *goredis.Cmd
 	if writes {
-		wait = pipeline.Do(ctx, t.wait.command...)
+		for _, command := range t.wait.commands {
+			wait = pipeline.Do(ctx, command...)
+		}
 	}
 	replies, _ := pipeline.Exec(ctx) // each reply has its own error, that of the connection too
 	for _, call := range calls {

@@ -38,10 +38,10 @@ func TestWritesCountOnlyOnceReplicated(t *testing.T) {
 		{scriptedReplies{nil, nil, nil, nil, int64(0)}, waitMemory, [3]int{1, 0, 2}},
 		{scriptedReplies{nil, nil, nil, refused, int64(2)}, waitMemory, [3]int{0, 0, 1}},
 		{scriptedReplies{nil, refused, nil, nil, refused}, waitMemory, [3]int{1, 1, 2}},
-		{scriptedReplies{nil, nil, nil, nil, []any{int64(1), int64(2)}}, waitAOF, [3]int{}},
-		{scriptedReplies{nil, nil, nil, nil, []any{int64(1), int64(0)}}, waitAOF, [3]int{1, 0, 2}},
-		{scriptedReplies{nil, nil, nil, nil, []any{int64(0), int64(1)}}, waitAOF, [3]int{1, 0, 2}},
-		{scriptedReplies{nil, nil, nil, nil, int64(1)}, waitAOF, [3]int{1, 0, 2}},
+		{scriptedReplies{nil, nil, nil, nil, int64(1), []any{int64(1), int64(2)}}, waitAOF, [3]int{}},
+		{scriptedReplies{nil, nil, nil, nil, int64(1), []any{int64(1), int64(0)}}, waitAOF, [3]int{1, 0, 2}},
+		{scriptedReplies{nil, nil, nil, nil, int64(1), []any{int64(0), int64(1)}}, waitAOF, [3]int{1, 0, 2}},
+		{scriptedReplies{nil, nil, nil, nil, int64(1), int64(1)}, waitAOF, [3]int{1, 0, 2}},
 	} {
 		one, two := [][]byte{{'a'}}, [][]byte{{'b'}, {'c'}}
 		calls := []*redisCall{{keys: one, values: one}, {keys: one}, {keys: two, values: two}}
