@@ -139,6 +139,10 @@ const (
 	restPause = 5 * time.Second
 )
 
+// metaLogEntries call for a snapshot of the meta group. Most of its entries hold the whole state, and a start queues all
+// since the last snapshot in memory. Their bytes are no guide: that log counts them only from its start.
+const metaLogEntries = 256
+
 // lastWrite is when keys were last seen to have been written, by the host's clock, and the sum of the shards' versions then.
 type lastWrite struct {
 	versions store.Version
@@ -171,7 +175,7 @@ func (s *scheduler) snapshotDue(r *replica, l *life, now taken) bool {
 		state = m.Store().Stats()
 	}
 	grown := now.appended - last.appended
-	return grown >= want.logBytes(state.Bytes) || entries >= want.LogEntries ||
+	return grown >= want.logBytes(state.Bytes) || entries >= want.LogEntries || !ofShard && entries >= metaLogEntries ||
 		state.Bytes >= snapshotLogBytesMin && grown >= uint64(state.Bytes)/restPart && now.at-s.written.at >= restPause ||
 		ofShard && entries >= max(want.LogEntries/smallPart, uint64(state.Keys)) && now.at-last.at >= smallPause
 }

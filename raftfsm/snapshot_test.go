@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 func TestLogBytesUntilTheNextSnapshot(t *testing.T) {
@@ -51,6 +53,30 @@ func TestNoSnapshotBeforeTheLogIsApplied(t *testing.T) {
 		if due() {
 			t.Errorf("a snapshot is due, and entry %d is not applied", l.held)
 		}
+	})
+}
+
+func TestMetaGroupIsSnapshottedEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 1, 1, func(cfg *Config) { cfg.Snapshots = SnapshotConfig{} })
+		n, seed := c.leader(1), testState(t)
+		seed.FormatLevel, seed.NextReplica = FormatLevel, 200
+		seed.Meta = []Member{{Node: n.id, Replica: 100, Voter: true}}
+		if err := n.host.Bootstrap(shard.MetaGroup, 100, seed.Meta); err != nil {
+			t.Fatal(err)
+		}
+		meta, err := n.host.StartMeta(100, seed)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.eventually("the meta group has a leader", meta.IsLeader)
+		for i := range metaLogEntries {
+			if _, err := meta.SetEviction(t.Context(), []Eviction{EvictTTL, EvictLRU}[i%2]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l := meta.replica.current.Load()
+		c.eventually("the meta group has a snapshot", func() bool { return l.snapshotIndex() >= metaLogEntries })
 	})
 }
 
