@@ -1,0 +1,233 @@
+// Package redis describes the Redis commands that Ostraka has, and the programs that carry them to a shard.
+//
+// The command table is the one place that knows a command's arity, flags and keys. Routing, permissions, COMMAND and
+// the manual's list of commands all read it. It evaluates nothing. Everything here is immutable or a plain value, and
+// safe for concurrent use.
+//
+// Start at Lookup, then Command.Keys and Program. The rows are in the files named table_*.go.
+package redis
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ostraka-db/ostraka/proto/resp"
+)
+
+// Flags say what kind of command a row is.
+type Flags uint16
+
+const (
+	// Write commands go through the log.
+	Write Flags = 1 << iota
+	// Grows marks a write that is refused when memory is full.
+	Grows
+	// Blind marks a write that reveals no stored value, unless an option asks for one: Keys has the exact rights.
+	Blind
+	// Blocking commands may wait for data. The front end waits; the evaluator answers as it does inside MULTI.
+	Blocking
+	// NoScript commands cannot be called by a script.
+	NoScript
+	// Local commands are answered by the front end.
+	Local
+	// Evaluated marks a Local command that the evaluator answers too, inside transactions and scripts.
+	Evaluated
+	// Keyspace commands are about all keys of a shard.
+	Keyspace
+	// Script commands may touch keys that they do not declare.
+	Script
+	// PerKey commands may be split by key over shards.
+	PerKey
+	// Internal commands cannot be called by Redis clients or scripts.
+	Internal
+)
+
+// Command is a row of the command table. It must not be modified.
+type Command struct {
+	// Name is in lower case: "get", or "client|list" for a subcommand.
+	Name string
+	// Arity counts the arguments, the name included. -n means at least n.
+	Arity int
+	Flags Flags
+	// Group is Redis's name of the command's family, such as "sorted-set".
+	Group   string
+	Summary string
+	// Differences says, in whole sentences, where the command is not as in Redis 7.2.
+	Differences string
+	// Subcommands are the rows named Name|….
+	Subcommands []*Command
+	// Index is the row's position in Commands. It may change between releases.
+	Index int
+
+	keys   []keySpec
+	byName map[string]*Command // Subcommands, by the part after the bar
+}
+
+// Is reports whether the command has any of the flags.
+func (c *Command) Is(flags Flags) bool { return c.Flags&flags != 0 }
+
+// Help returns the lines of the reply to HELP, for a command with subcommands or for one of those.
+func (c *Command) Help() []string {
+	name, _, _ := strings.Cut(c.Name, "|")
+	lines := []string{strings.ToUpper(name) + " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"}
+	for _, sub := range byName[name].Subcommands {
+		lines = append(lines, strings.ToUpper(sub.Name[len(name)+1:]), "    "+sub.Summary+".")
+	}
+	return lines
+}
+
+// Commands returns all rows, group by group. Subcommands follow their command. The slice must not be modified.
+func Commands() []*Command { return commands }
+
+// Named returns the row with a name in lower case, such as "client|list", or nil.
+func Named(name string) *Command {
+	name, sub, isSub := strings.Cut(name, "|")
+	c := byName[name]
+	if c != nil && isSub {
+		return c.byName[sub]
+	}
+	return c
+}
+
+// Lookup returns the row of a command, or of its subcommand. If there is none, or the number of arguments is wrong,
+// the error is a resp.Error with Redis's text. It allocates only for an error.
+func Lookup(args [][]byte) (*Command, error) {
+	if len(args) == 0 {
+		return nil, errUnknown([][]byte{nil})
+	}
+	c := find(byName, args[0])
+	if c == nil {
+		return nil, errUnknown(args)
+	}
+	if c.byName != nil && len(args) > 1 {
+		parent := c
+		if c = find(parent.byName, args[1]); c == nil {
+			return nil, errorf("ERR unknown subcommand '%s'. Try %s HELP.",
+				quotable(args[1], quotedBytesMax), strings.ToUpper(parent.Name))
+		}
+	}
+	if len(args) < -c.Arity || c.Arity > 0 && len(args) != c.Arity {
+		return nil, c.ArityError()
+	}
+	return c, nil
+}
+
+// ArityError returns the resp.Error for a wrong number of arguments.
+func (c *Command) ArityError() error {
+	return errorf("ERR wrong number of arguments for '%s' command", c.Name)
+}
+
+const (
+	nameBytesMax   = 24
+	quotedBytesMax = 128 // of a client's own words in an error
+)
+
+func find(rows map[string]*Command, name []byte) *Command {
+	if len(name) > nameBytesMax {
+		return nil
+	}
+	var folded [nameBytesMax]byte
+	for i, b := range name {
+		folded[i] = lower(b)
+	}
+	return rows[string(folded[:len(name)])]
+}
+
+func lower(b byte) byte {
+	if 'A' <= b && b <= 'Z' {
+		return b + 'a' - 'A'
+	}
+	return b
+}
+
+// is reports whether arg is word, in any case. word is in lower case.
+func is(arg []byte, word string) bool {
+	if len(arg) != len(word) {
+		return false
+	}
+	for i, b := range arg {
+		if lower(b) != word[i] {
+			return false
+		}
+	}
+	return true
+}
+
+func errUnknown(args [][]byte) error {
+	var quoted []byte
+	for _, arg := range args[1:] {
+		if len(quoted) >= quotedBytesMax {
+			break
+		}
+		quoted = fmt.Appendf(quoted, "'%s' ", quotable(arg, quotedBytesMax-len(quoted)))
+	}
+	return errorf("ERR unknown command '%s', with args beginning with: %s", quotable(args[0], quotedBytesMax), quoted)
+}
+
+// quotable cuts an argument as C's printf does: at a length, and at a zero byte.
+func quotable(arg []byte, bytesMax int) []byte {
+	arg, _, _ = bytes.Cut(arg[:min(len(arg), bytesMax)], []byte{0})
+	return arg
+}
+
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+
+func errorf(format string, args ...any) error {
+	return resp.Error(oneLine.Replace(fmt.Sprintf(format, args...)))
+}
+
+var (
+	commands = slices.Concat(connectionCommands, serverCommands, clusterCommands, transactionCommands, pubsubCommands,
+		keyCommands, stringCommands, bitmapCommands, hashCommands, listCommands, setCommands, sortedSetCommands,
+		streamCommands, hyperLogLogCommands, geoCommands, scriptingCommands)
+	byName = index(commands)
+)
+
+// index numbers the rows, links subcommands to their commands, and returns the commands by name.
+func index(rows []*Command) map[string]*Command {
+	top := make(map[string]*Command)
+	for i, c := range rows {
+		c.Index = i
+		name, sub, isSub := strings.Cut(c.Name, "|")
+		if !isSub {
+			top[name] = c
+			continue
+		}
+		parent := top[name]
+		if parent.byName == nil {
+			parent.byName = make(map[string]*Command)
+		}
+		parent.byName[sub] = c
+		parent.Subcommands = append(parent.Subcommands, c)
+	}
+	return top
+}
+
+func group(name string, rows ...*Command) []*Command {
+	for _, c := range rows {
+		c.Group = name
+	}
+	return rows
+}
+
+// row makes a row. Blind follows from its keys.
+func row(name string, arity int, flags Flags, summary string, keys ...keySpec) *Command {
+	reads := slices.ContainsFunc(keys, func(k keySpec) bool { return k.access&r != 0 })
+	if flags&Write != 0 && !reads {
+		flags |= Blind
+	}
+	return &Command{Name: name, Arity: arity, Flags: flags, Summary: summary, keys: keys}
+}
+
+// container makes the row of a command that is only called with a subcommand.
+func container(name, summary string) *Command { return row(name, -2, Local, summary) }
+
+// help makes the row of a container's HELP.
+func help(name string) *Command { return row(name+"|help", 2, Local|Evaluated, "List the subcommands") }
+
+func (c *Command) differs(sentences string) *Command {
+	c.Differences = sentences
+	return c
+}

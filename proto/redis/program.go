@@ -1,0 +1,139 @@
+package redis
+
+import (
+	"encoding/binary"
+	"errors"
+	"iter"
+
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// ErrMalformed is returned for bytes that are not an encoded Program or Rights.
+var ErrMalformed = errors.New("malformed Redis program")
+
+// Program is commands that one shard runs in order. It is stored in the log:
+//
+//	database  protocol  atomic  watches  {database  key length  key  version}…  commands
+//	1 byte    1 byte    1 byte  uvarint   1 byte    uvarint          uvarint    the rest
+type Program struct {
+	Database int
+	// Protocol is that of the replies. The zero value means RESP2.
+	Protocol resp.Protocol
+	// Atomic makes the commands one transaction, with EXEC's reply. Otherwise each is its own.
+	Atomic bool
+	// Watched are the conditions of an atomic program.
+	Watched []Watch
+	// Commands are RESP arrays, one after another, as resp.AppendCommand writes them.
+	Commands []byte
+}
+
+// Watch is the condition that a key still has a version.
+type Watch struct {
+	Database int
+	Key      []byte
+	Version  uint64 // 0: the key is absent
+}
+
+// Append appends the encoded program to b.
+func (p *Program) Append(b []byte) []byte {
+	var atomic byte
+	if p.Atomic {
+		atomic = 1
+	}
+	b = append(b, databaseByte(p.Database), byte(max(p.Protocol, resp.RESP2)), atomic)
+	b = binary.AppendUvarint(b, uint64(len(p.Watched)))
+	for _, watch := range p.Watched {
+		b = appendField(append(b, databaseByte(watch.Database)), watch.Key)
+		b = binary.AppendUvarint(b, watch.Version)
+	}
+	return append(b, p.Commands...)
+}
+
+// databaseByte keeps a number that is out of range from wrapping around to a valid one.
+func databaseByte(db int) byte { return byte(min(uint(db), 0xff)) }
+
+// DecodeProgram is the inverse of Append. It checks the commands' framing, but not their names or arguments. The
+// program refers to b.
+func DecodeProgram(b []byte) (Program, error) {
+	d := decoder{rest: b}
+	p := Program{Database: int(d.byteUpTo(shard.SystemDatabase))}
+	p.Protocol = resp.Protocol(d.byteUpTo(byte(resp.RESP3)))
+	p.Atomic = d.byteUpTo(1) == 1
+	for n := d.uvarint(); n > 0 && !d.failed; n-- {
+		p.Watched = append(p.Watched, Watch{int(d.byteUpTo(shard.SystemDatabase)), d.field(), d.uvarint()})
+	}
+	p.Commands = d.rest
+	if d.failed || p.Protocol < resp.RESP2 || !p.each(func([][]byte) bool { return true }) {
+		return Program{}, ErrMalformed
+	}
+	return p, nil
+}
+
+// All yields the arguments of each command, up to the first that is malformed. It reuses the outer slice.
+func (p *Program) All() iter.Seq[[][]byte] {
+	return func(yield func([][]byte) bool) { p.each(yield) }
+}
+
+// each reports whether it came to the end of the commands.
+func (p *Program) each(yield func([][]byte) bool) bool {
+	args := make([][]byte, 0, 8)
+	for rest := p.Commands; len(rest) > 0; {
+		var err error
+		if args, rest, err = resp.CutCommand(rest, args[:0]); err != nil || len(args) == 0 || !yield(args) {
+			return false
+		}
+	}
+	return true
+}
+
+// Flags returns the union of the commands' flags. A command that Lookup refuses has none.
+func (p *Program) Flags() (flags Flags) {
+	for args := range p.All() {
+		if c, err := Lookup(args); err == nil {
+			flags |= c.Flags
+		}
+	}
+	return flags
+}
+
+func appendField[T string | []byte](b []byte, field T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
+}
+
+// decoder reads fields. After a failure, what it returns means nothing.
+type decoder struct {
+	rest   []byte
+	failed bool
+}
+
+func (d *decoder) byteUpTo(limit byte) byte {
+	if len(d.rest) == 0 || d.rest[0] > limit {
+		d.failed = true
+		return 0
+	}
+	b := d.rest[0]
+	d.rest = d.rest[1:]
+	return b
+}
+
+func (d *decoder) uvarint() uint64 {
+	n, size := binary.Uvarint(d.rest)
+	if size <= 0 {
+		d.failed = true
+		return 0
+	}
+	d.rest = d.rest[size:]
+	return n
+}
+
+func (d *decoder) field() []byte {
+	n := d.uvarint()
+	if n > uint64(len(d.rest)) {
+		d.failed = true
+		return nil
+	}
+	field := d.rest[:n:n]
+	d.rest = d.rest[n:]
+	return field
+}

@@ -1,0 +1,19 @@
+package redis
+
+var pubsubCommands = group("pubsub",
+	row("psubscribe", -2, Local|NoScript, "Subscribe to channels by pattern"),
+	row("publish", 3, Write, "Send a message to a channel"),
+	container("pubsub", "Inspect subscriptions"),
+	row("pubsub|channels", -2, Local, "List the channels that have subscribers"),
+	row("pubsub|numpat", 2, Local, "Count the patterns that have subscribers"),
+	row("pubsub|numsub", -2, Local, "Count channels' subscribers"),
+	row("pubsub|shardchannels", -2, Local, "List the shard channels that have subscribers"),
+	row("pubsub|shardnumsub", -2, Local, "Count shard channels' subscribers"),
+	help("pubsub"),
+	row("punsubscribe", -1, Local|NoScript, "Unsubscribe from patterns"),
+	row("spublish", 3, Write, "Send a message to a shard channel", at(1, channel)),
+	row("ssubscribe", -2, Local|NoScript, "Subscribe to shard channels", from(1, channel)),
+	row("subscribe", -2, Local|NoScript, "Subscribe to channels"),
+	row("sunsubscribe", -1, Local|NoScript, "Unsubscribe from shard channels", from(1, channel)),
+	row("unsubscribe", -1, Local|NoScript, "Unsubscribe from channels"),
+)

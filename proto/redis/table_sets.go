@@ -1,0 +1,21 @@
+package redis
+
+var setCommands = group("set",
+	row("sadd", -3, Write|Grows, "Add members", at(1, w)),
+	row("scard", 2, 0, "Count the members", at(1, r)),
+	row("sdiff", -2, 0, "Subtract sets from the first", from(1, r)),
+	row("sdiffstore", -3, Write|Grows, "Store a difference", at(1, w), from(2, r)),
+	row("sinter", -2, 0, "Intersect sets", from(1, r)),
+	row("sintercard", -3, 0, "Count the members of an intersection", counted(1, r)),
+	row("sinterstore", -3, Write|Grows, "Store an intersection", at(1, w), from(2, r)),
+	row("sismember", 3, 0, "Test for a member", at(1, r)),
+	row("smembers", 2, 0, "Get all members", at(1, r)),
+	row("smismember", -3, 0, "Test for several members", at(1, r)),
+	row("smove", 4, Write, "Move a member to another set", at(1, rw), at(2, w)),
+	row("spop", -2, Write, "Pop random members", at(1, rw)),
+	row("srandmember", -2, 0, "Get random members", at(1, r)),
+	row("srem", -3, Write, "Remove members", at(1, w)),
+	row("sscan", -3, 0, "Iterate over the members", at(1, r)),
+	row("sunion", -2, 0, "Unite sets", from(1, r)),
+	row("sunionstore", -3, Write|Grows, "Store a union", at(1, w), from(2, r)),
+)
