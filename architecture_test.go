@@ -29,6 +29,7 @@ var mayImport = map[string][]string{
 	// The state machines know nothing of Raft, disks or networks.
 	"raftfsm/internal/codec":      {},
 	"raftfsm/internal/metastate":  {"raftfsm/internal/codec", "shard"},
+	"raftfsm/internal/pagetree":   {},
 	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/knownbad", "store", "shard"},
 	// The request path. Only kvgrpc and forward speak a protocol.
 	"server/internal/reqerr":  {"raftfsm", "shard"},
