@@ -19,6 +19,7 @@ func (s *Store) Apply(slot uint16, op *Op) (result Result) {
 func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 	if op.Kind.Has(Compound) {
 		*result = s.applyBatch(slot, op.Batch)
+		s.buryOrphans()
 		return
 	}
 	valueBytesMax := s.valueBytesMax(op)
@@ -53,6 +54,9 @@ func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 	if result.Status == StatusOK {
 		result.Version, result.Number = s.version, o.number
 	}
+	if len(s.orphans) > 0 {
+		s.buryOrphans()
+	}
 }
 
 func (s *Store) applyWrite(t *table, slot uint16, hash uint64, op *Op, o *outcome, held, current *record) Status {
@@ -64,6 +68,7 @@ func (s *Store) applyWrite(t *table, slot uint16, hash uint64, op *Op, o *outcom
 	}
 	var next record
 	next.key, next.value, next.life, next.slot = op.Key, o.value, o.life, slot // a literal would be made aside, and copied
+	next.typed = o.typed
 	if s.history != nil {
 		s.note(&next, o.tail, current, LastIndex)
 	}
@@ -85,7 +90,7 @@ func (s *Store) applyRemove(t *table, hash uint64, op *Op, current *record) Stat
 	s.mu.Lock()
 	s.version++
 	s.noteWriteLocked(t, current.slot, hash, op.Key)
-	s.removeDueLocked(t)
+	s.removeDueLocked()
 	s.removeLocked(t, hash, current)
 	s.compactLocked()
 	s.mu.Unlock()
@@ -141,7 +146,7 @@ func (r *Result) describe(op *Op, current *record) {
 		return
 	}
 	r.Version, r.Existed, r.PreviousVersion = current.version, true, current.version
-	if op.ReturnsValue() {
+	if op.ReturnsValue() && !current.typed {
 		r.HasPrevious, r.Previous = true, current.value
 		if current.large == 0 { // large values are never modified
 			r.Previous = bytes.Clone(current.value)
@@ -163,6 +168,9 @@ func (s *Store) Reap(slot uint16, cutoff Time, limit int) int {
 	if len(s.due) == 0 {
 		return 0
 	}
+	if t.counts.Internal > 0 {
+		s.due = s.withPages(slot, s.due, limit)
+	}
 	if t.attached > 0 {
 		s.due = s.withAttached(t, slot, s.due, limit)
 	}
@@ -171,16 +179,17 @@ func (s *Store) Reap(slot uint16, cutoff Time, limit int) int {
 	}
 	s.mu.Lock()
 	s.version++
-	s.removeDueLocked(t)
+	s.removeDueLocked()
 	s.mu.Unlock()
 	s.compactAfter(len(s.due))
+	s.buryOrphans()
 	return len(s.due)
 }
 
 // removeDueLocked takes the items in due out.
-func (s *Store) removeDueLocked(t *table) {
+func (s *Store) removeDueLocked() {
 	for _, ref := range s.due {
 		r := s.items.record(ref)
-		s.removeLocked(t, s.index.Hash(r.key), &r)
+		s.removeLocked(s.tables.of(r.slot), s.index.Hash(r.key), &r)
 	}
 }

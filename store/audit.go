@@ -78,7 +78,7 @@ func (a *Audit) Count(i int, rest func() error) (kept, counted Stats, err error)
 		}
 		if r.version <= v.version {
 			counted.add(&r, r.checksum())
-			v.store.largest.offer(slot, r.key, int64(len(r.key)+len(r.value)))
+			v.store.largest.offerItem(&r)
 			bytes += r.bytes()
 		}
 	}
@@ -100,7 +100,7 @@ func (v *View) sound(slot uint16, ref arena.Ref, cells arena.Reader) (record, bo
 	flags := cell[0]
 	damaged := record{value: cell}
 	header := int(headerBytes[flags&0x7f])
-	if flags&0x80 != 0 || len(cell) < header {
+	if len(cell) < header {
 		return damaged, false
 	}
 	length, lengthAt := int(cell[1]), 2

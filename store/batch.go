@@ -107,7 +107,7 @@ func (b *Batch) validate() error {
 	return invalid
 }
 
-// batchKey is what a batch has made of a key so far.
+// batchKey is what a batch or a Tx has made of a key so far.
 type batchKey struct {
 	hash uint64
 	held record // what the table has, no ref if there is nothing
@@ -125,6 +125,20 @@ type batchKey struct {
 	item                   []byte
 	checksum, heldChecksum uint64
 }
+
+// load makes a zero batchKey that of a key as the store has it.
+func (k *batchKey) load(s *Store, slot uint16, hash uint64, key []byte) {
+	if s.findLocked(s.tables.of(slot), hash, key, &k.held) {
+		k.over = over(s.endOfLocked(&k.held), s.time)
+		if k.exists = !k.over; k.exists {
+			k.now = k.held
+		}
+	}
+	k.hash, k.now.ref, k.now.key, k.now.slot = hash, 0, key, slot
+}
+
+// unchanged holds for a key that came to be and went again, too. An item that has expired stays until it is reaped.
+func (k *batchKey) unchanged() bool { return !k.changed || !k.exists && !k.live() }
 
 // current is the key for evaluate; nil: it does not exist.
 func (k *batchKey) current() *record {
@@ -215,14 +229,8 @@ func (w *batchWork) at(key []byte) *batchKey {
 			return w.keys[i]
 		}
 	}
-	k := &batchKey{hash: hash, now: record{key: key, slot: w.slot}}
-	if s.findLocked(w.table, hash, key, &k.held) {
-		k.over = over(s.endOfLocked(&k.held), s.time)
-		if k.exists = !k.over; k.exists {
-			k.now = k.held
-			k.now.ref, k.now.key = 0, key
-		}
-	}
+	k := new(batchKey)
+	k.load(s, w.slot, hash, key)
 	w.hashes, w.keys = append(w.hashes, hash), append(w.keys, k)
 	return k
 }
@@ -276,6 +284,7 @@ func (w *batchWork) become(k *batchKey, o *outcome) {
 	w.countAt(k, -1)
 	k.now.value, k.now.large, k.tail, k.now.life, k.exists = o.value, 0, o.tail, o.life, o.effect == effectWrite
 	w.writes, k.changed, k.now.version = true, true, w.store.version+1
+	k.now.typed = o.typed
 	w.countAt(k, 1)
 	keysNow, bytesNow := k.size()
 	w.moreKeys, w.moreBytes = w.moreKeys+keysNow-keys, w.moreBytes+bytesNow-bytes
@@ -284,13 +293,21 @@ func (w *batchWork) become(k *batchKey, o *outcome) {
 // write does what was worked out, while nobody reads: a reader sees all of it or nothing.
 func (w *batchWork) write() {
 	s := w.store
-	// What came to be and went again never was. An item that has expired stays until it is reaped, and told of.
-	changed := slices.DeleteFunc(w.keys, func(k *batchKey) bool { return !k.changed || !k.exists && !k.live() })
+	changed := slices.DeleteFunc(w.keys, (*batchKey).unchanged)
 	w.gatherEnded(changed)
 	if s.history != nil {
 		s.noteDue(ChangeExpire, false)
 		s.noteBatch(changed, len(s.due))
 	}
+	s.writeKeys(changed)
+}
+
+// scratchBytes is the room in which the items of a batch are composed without an allocation.
+const scratchBytes = 16 << 10
+
+// writeKeys removes the items in due and writes keys, all at the next version.
+func (s *Store) writeKeys(changed []*batchKey) {
+	s.scratch = slices.Grow(s.scratch[:0], scratchBytes)
 	scratch := s.scratch
 	for _, k := range changed {
 		if k.exists {
@@ -304,14 +321,14 @@ func (w *batchWork) write() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version++
-	s.removeDueLocked(w.table)
+	s.removeDueLocked()
 	for _, k := range changed {
-		if k.exists {
-			s.noteWriteLocked(w.table, w.slot, k.hash, k.now.key)
-			s.replaceLocked(w.table, k.hash, &k.held, &k.now, k.item, k.heldChecksum, k.checksum)
+		if t := s.tables.of(k.now.slot); k.exists {
+			s.noteWriteLocked(t, k.now.slot, k.hash, k.now.key)
+			s.replaceLocked(t, k.hash, &k.held, &k.now, k.item, k.heldChecksum, k.checksum)
 		} else {
-			s.noteWriteLocked(w.table, w.slot, k.hash, k.held.key)
-			s.removeLocked(w.table, k.hash, &k.held)
+			s.noteWriteLocked(t, k.now.slot, k.hash, k.held.key)
+			s.removeLocked(t, k.hash, &k.held)
 		}
 	}
 	for range changed { // only now: it moves items

@@ -116,6 +116,7 @@ func (s *Store) load(t *table, r *record) arena.Ref {
 	r.ref = s.allocLocked(len(item))
 	copy(s.items.cells.Bytes(r.ref), item)
 	s.addDeadlineLocked(t, r)
+	t.counts.add(r.key, 1)
 	checksum := r.checksum()
 	t.stats.add(r, checksum)
 	s.stats.add(r, checksum)

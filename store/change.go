@@ -14,6 +14,8 @@ const (
 	changeExpires  = 0x08
 	changeExisted  = 0x10
 	changeAttached = 0x20
+	changeTyped    = 0x40
+	changeWasTyped = 0x80
 )
 
 // encodedBytes is the size of a change whose value is followed by a tail.
@@ -42,6 +44,12 @@ func (c *Change) encode(b []byte, size int, tail []byte) {
 	}
 	if len(c.Lease) > 0 {
 		flags |= changeAttached
+	}
+	if c.Typed {
+		flags |= changeTyped
+	}
+	if c.PreviousTyped {
+		flags |= changeWasTyped
 	}
 	b = binary.LittleEndian.AppendUint32(b, uint32(size))
 	b = append(b, flags)
@@ -76,6 +84,7 @@ func (c *Change) decode(b []byte) (size int) {
 	valueBytes := int(binary.LittleEndian.Uint32(b[7:]))
 	*c = Change{Kind: ChangeKind(flags & changeKindMask), Time: Time(binary.LittleEndian.Uint64(b[23:])),
 		Position: Position{Version(binary.LittleEndian.Uint64(b[11:])), binary.LittleEndian.Uint32(b[19:])}}
+	c.Typed, c.PreviousTyped = flags&changeTyped != 0, flags&changeWasTyped != 0
 	at := changeHeaderBytes
 	if flags&changeExpires != 0 {
 		c.ExpiresAt = Time(binary.LittleEndian.Uint64(b[at:]))

@@ -65,6 +65,11 @@ var commands = [256]command{
 		name: "restore", level: 4, flags: Standalone | Writes | MayGrow | AdminOnly, args: needsRestore,
 		eval: evalRestore, grows: restoreGrows,
 	},
+	OpRun: {
+		name: "run", level: 4, flags: Standalone | Writes | MayGrow | ReturnsValue,
+		eval:  func(input) outcome { return outcome{status: StatusInvalid} }, // see Op
+		grows: func(op *Op, _ Meta, _ Presence) bool { return op.Grows },
+	},
 }
 
 // condAloneLevel is the first format level whose log entries can hold CondAlone.

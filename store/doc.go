@@ -35,6 +35,11 @@
 // An OpBatch does several ops on keys of one slot, or none: see Batch. It is worked out beside the store first, so that nothing is
 // ever undone, and written while no reader looks.
 //
+// # Transactions and collections
+//
+// A Tx reads and writes keys of any served slots, and commits at one version; Redis commands are evaluated through it.
+// A collection is a typed item, its Head, and pages under reserved keys: see head.go and pages.go.
+//
 // # Time and expiry
 //
 // A key with an expiry time is expired from the moment the store's time reaches it. It then reads as

@@ -41,6 +41,7 @@ type outcome struct {
 	value  []byte // aliases the op's value, the stored value or input.digits
 	tail   []byte // is stored after value
 	life
+	typed  bool  // value is a Head
 	number int64 // see Result.Number
 }
 
@@ -54,10 +55,17 @@ func evaluate(op *Op, current *record, now Time, valueBytesMax int, digits []byt
 		return outcome{status: StatusConditionNotMet}
 	case current == nil && c.flags&needsKey != 0:
 		return outcome{status: StatusNotFound}
+	case current != nil && current.typed && (c.flags&RevealsValue != 0 || op.ReturnsValue()):
+		return outcome{status: StatusWrongType}
 	}
 	in := input{op: op, now: now, valueBytesMax: valueBytesMax, digits: digits}
 	if current != nil {
 		in.exists, in.value, in.life = true, current.value, current.life
+		if current.typed && c.flags&keepsValue != 0 {
+			o := c.eval(in)
+			o.typed = true
+			return o
+		}
 	}
 	return c.eval(in)
 }
@@ -72,7 +80,7 @@ func (c Condition) holds(current *record, version Version, value []byte) bool {
 	case CondVersion, CondAlone: // applyRemove checks for attached keys
 		return current.versionOrZero() == version
 	case CondValue:
-		return current != nil && bytes.Equal(current.value, value)
+		return current != nil && !current.typed && bytes.Equal(current.value, value)
 	}
 	return true
 }

@@ -84,7 +84,11 @@ func (s *Store) meet(met []coldItem, n int) []coldItem {
 	for _, ref := range refs[:found] {
 		r := s.items.record(ref)
 		t := s.served(r.slot)
-		if t == nil || !s.evictableLocked(t, &r) {
+		if t != nil && hasPrefix(r.key, pagePrefix) {
+			r = s.anyHeadLocked(r.slot)
+			ref = r.ref
+		}
+		if t == nil || ref == 0 || !s.evictableLocked(t, &r) {
 			continue
 		}
 		hash := s.index.Hash(r.key)
@@ -94,6 +98,23 @@ func (s *Store) meet(met []coldItem, n int) []coldItem {
 		}
 	}
 	return met
+}
+
+// anyHeadLocked stands in for a page, which does not know its head: it returns a head with pages from a random part of
+// the slot's table, or the zero record. A slot of few large collections is nearly all pages.
+func (s *Store) anyHeadLocked(slot uint16) (head record) {
+	heads := 0
+	s.index.AnyBlock(&s.tables.of(slot).keys, rand.Uint64(), func(ref arena.Ref) {
+		if s.items.cells.Bytes(ref)[0]&flagTyped == 0 {
+			return
+		}
+		if r := s.items.record(ref); r.head().Pages.ID != nil {
+			if heads++; rand.IntN(heads) == 0 {
+				head = r
+			}
+		}
+	})
+	return head
 }
 
 // looksMax is how many looks a call of FirstToExpire takes, some milliseconds.
@@ -180,11 +201,13 @@ func (s *Store) firstOf(place searchPlace, limit int) (victims []Victim, due []b
 
 // evictableLocked: what has expired is reaped anyway, and leases and what is attached to them are kept by who renews them.
 func (s *Store) evictableLocked(t *table, r *record) bool {
-	return r.expiresAt >= 0 && !over(r.expiresAt, s.time) && (t.attached == 0 || !s.isLease(t, r.slot, r.key))
+	return r.expiresAt >= 0 && !over(r.expiresAt, s.time) && !isInternal(r.key) &&
+		(t.attached == 0 || !s.isLease(t, r.slot, r.key))
 }
 
 func (r *record) victim() Victim {
-	return Victim{Slot: r.slot, Key: bytes.Clone(r.key), Version: r.version, Bytes: itemOverhead + r.bytes()}
+	return Victim{Slot: r.slot, Key: bytes.Clone(r.key), Version: r.version,
+		Bytes: itemOverhead + r.bytes() + int(r.head().Pages.Bytes)}
 }
 
 // itemOverhead is about what an item takes besides key and value, in indexes too.

@@ -57,11 +57,13 @@ type Change struct {
 	ExpiresAt Time
 	// Lease is the key that it is attached to after a ChangeSet; nil: none.
 	Lease []byte
+	Typed bool // Value is a Head
 
 	// The key's state before. One that had expired and was not reaped did not exist.
 	Existed         bool
 	PreviousVersion Version
-	Previous        []byte
+	Previous        []byte // empty for a collection and for a page
+	PreviousTyped   bool
 }
 
 // ErrCompacted: the history does not reach back that far.

@@ -71,7 +71,7 @@ func (r *record) unshiftedChecksum(checksum uint64, shift Time) uint64 {
 	if !shifts(r.expiresAt) || shift == 0 {
 		return checksum
 	}
-	return hashItem(r.key, r.value, r.version, r.expiresAt-shift)
+	return r.checksumWith(r.expiresAt - shift)
 }
 
 func (s *Store) importDelete(t *table, hash uint64, held *record) {

@@ -19,6 +19,7 @@ import (
 //	       bit  4     the key length takes 2 bytes
 //	       bit  5     the value length takes 2 bytes
 //	       bit  6     the value is large: it lies elsewhere, and 4 bytes in place of its length are its number
+//	       bit  7     the value is a Head
 //
 // Numbers are little-endian but for slot and expiry time: those are big-endian, so that "slot, expires at, key" is one run of bytes that
 // orders as the order of reaping does. The slot is there for compaction, which comes upon an item by its place in memory.
@@ -27,6 +28,7 @@ const (
 	flagLongKey   = 1 << 4
 	flagWideValue = 1 << 5
 	flagLarge     = 1 << 6
+	flagTyped     = 1 << 7
 
 	// itemBytesMax bounds an item whose value lies with it, unless its length takes one byte.
 	itemBytesMax = 16 << 10
@@ -71,6 +73,7 @@ type record struct {
 	life
 	large uint32
 	slot  uint16
+	typed bool // value is a Head
 }
 
 func (r *record) versionOrZero() Version {
@@ -81,12 +84,18 @@ func (r *record) versionOrZero() Version {
 }
 
 func (r *record) meta() Meta {
-	return Meta{Version: r.version, ExpiresAt: r.expiresAt, ValueBytes: len(r.value), Lease: string(r.lease)}
+	m := Meta{Version: r.version, ExpiresAt: r.expiresAt, ValueBytes: len(r.value), Lease: string(r.lease)}
+	if r.typed {
+		h := r.head()
+		m.Typed, m.Type, m.Length, m.PageBytes = true, h.Type, h.Length, h.Pages.Bytes
+	}
+	return m
 }
 
 // fill makes a zero record that of an item, field by field: a literal would be built elsewhere and copied.
 func (r *record) fill(slot uint16, item *Item) {
 	r.key, r.value, r.version, r.expiresAt, r.slot = item.Key, item.Value, item.Version, item.ExpiresAt, slot
+	r.typed = item.Typed
 	if len(item.Lease) > 0 {
 		r.life = attachedTo(item.Lease)
 	}
@@ -94,12 +103,22 @@ func (r *record) fill(slot uint16, item *Item) {
 
 // item is the inverse of fill.
 func (r *record) item() Item {
-	return Item{Key: r.key, Value: r.value, Version: r.version, ExpiresAt: max(r.expiresAt, 0), Lease: r.lease}
+	return Item{Key: r.key, Value: r.value, Version: r.version, ExpiresAt: max(r.expiresAt, 0), Lease: r.lease,
+		Typed: r.typed}
 }
 
 func (r *record) bytes() int { return len(r.key) + len(r.value) + len(r.lease) }
 
-func (r *record) checksum() uint64 { return hashItem(r.key, r.value, r.version, r.expiresAt) }
+func (r *record) checksum() uint64 { return r.checksumWith(r.expiresAt) }
+
+// checksumWith returns the checksum that the item would have with another expiry time.
+func (r *record) checksumWith(expiresAt Time) uint64 {
+	sum := hashItem(r.key, r.value, r.version, expiresAt)
+	if r.typed {
+		return ^sum
+	}
+	return sum
+}
 
 // checksumOrZero is 0 for an item that has no place.
 func (r *record) checksumOrZero() uint64 {
@@ -115,13 +134,16 @@ func (r *record) flags(length int) byte {
 	if r.expiresAt != 0 {
 		flags |= flagExpires
 	}
+	if r.typed {
+		flags |= flagTyped
+	}
 	if len(r.key) > 0xff {
 		flags |= flagLongKey
 	}
 	if length <= 0xff {
 		return flags
 	}
-	if int(headerBytes[flags|flagWideValue])+len(r.key)+length+len(r.lease) > itemBytesMax {
+	if int(headerBytes[flags&0x7f|flagWideValue])+len(r.key)+length+len(r.lease) > itemBytesMax {
 		return flags | flagLarge
 	}
 	return flags | flagWideValue
@@ -201,7 +223,7 @@ func decodeItem(cell []byte) (r record) {
 // decode is decodeItem into a record that is zero.
 func (r *record) decode(cell []byte) {
 	flags := cell[0]
-	r.key, r.version = keyOf(cell), versionOf(cell)
+	r.key, r.version, r.typed = keyOf(cell), versionOf(cell), flags&flagTyped != 0
 	at := int(headerBytes[flags&0x7f])
 	end := at + len(r.key)
 	if flags&flagExpires != 0 {

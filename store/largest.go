@@ -29,6 +29,15 @@ type largest struct {
 	keys []LargeKey // at most largestKept, the largest first
 }
 
+// size is what a key and its value take, with the pages of a collection.
+func (r *record) size() int64 { return int64(len(r.key)+len(r.value)) + r.head().Pages.Bytes }
+
+func (l *largest) offerItem(r *record) {
+	if !isInternal(r.key) {
+		l.offer(r.slot, r.key, r.size())
+	}
+}
+
 // offer takes a key in if it is one of the largest; its bytes are copied then.
 func (l *largest) offer(slot uint16, key []byte, bytes int64) {
 	if bytes <= l.floor.Load() {
@@ -46,7 +55,7 @@ func (l *largest) offer(slot uint16, key []byte, bytes int64) {
 
 // withdraw takes an item out that is gone, or gives way to a smaller one: it would keep others out.
 func (l *largest) withdraw(r *record) {
-	if int64(len(r.key)+len(r.value)) < l.floor.Load() {
+	if r.size() < l.floor.Load() || isInternal(r.key) {
 		return
 	}
 	l.mu.Lock()
@@ -82,7 +91,7 @@ func (s *Store) Largest(limit int) []LargeKey {
 	l.mu.Unlock()
 	for _, k := range held {
 		m, presence := s.Inspect(k.Slot, k.Key)
-		bytes := int64(len(k.Key) + m.ValueBytes)
+		bytes := int64(len(k.Key)+m.ValueBytes) + m.PageBytes
 		if presence != Absent && bytes == k.Bytes {
 			continue
 		}

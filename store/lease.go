@@ -157,7 +157,7 @@ func (s *Store) endAttached(t *table, held *record) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.removeDueLocked(t) // and moves nothing: held has to stay where it is
+	s.removeDueLocked() // and moves nothing: held has to stay where it is
 }
 
 // withAttached returns keys that are due with what is attached to each before it: as many of them as keep below limit, and one.

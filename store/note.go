@@ -13,14 +13,14 @@ func (s *Store) note(next *record, tail []byte, current *record, index uint32) {
 	var c Change // not a literal: see applyWrite
 	c.Kind, c.Position, c.Time = ChangeSet, Position{s.version + 1, index}, s.time
 	c.Key, c.Value, c.ExpiresAt = next.key, next.value, max(next.expiresAt, 0)
-	c.Lease = next.lease
+	c.Lease, c.Typed = next.lease, next.typed
 	c.precededBy(current)
 	s.history.stage(&c, tail)
 }
 
 // noteBatch stages what a batch is about to write and remove, after so many other changes of its version.
 func (s *Store) noteBatch(changed []*batchKey, others int) {
-	if len(changed) == 0 { // and there are no others: see gatherEnded
+	if len(changed) == 0 {
 		s.history.pass(behindVersion(s.version + 1))
 	}
 	for i, k := range changed {
@@ -65,7 +65,11 @@ func (s *Store) noteDue(kind ChangeKind, all bool) {
 }
 
 func (c *Change) precededBy(r *record) {
-	if r != nil {
-		c.Existed, c.PreviousVersion, c.Previous = true, r.version, r.value
+	if r == nil {
+		return
+	}
+	c.Existed, c.PreviousVersion, c.PreviousTyped = true, r.version, r.typed
+	if !r.typed && !isInternal(r.key) {
+		c.Previous = r.value
 	}
 }

@@ -43,6 +43,7 @@ const (
 	OpGet           OpKind = 12 // read a key, in a Batch only
 	OpBatch         OpKind = 13 // do a Batch
 	OpRestore       OpKind = 14 // write Value as an item of a backup: see BackupItem
+	OpRun           OpKind = 15 // run Redis commands, through a Tx: see Op
 )
 
 // Condition restricts an op to a state of its key. The numbers stand in log entries.
@@ -85,6 +86,11 @@ type Op struct {
 	Batch *Batch
 	// Backup is set for an OpRestore.
 	Backup *BackupItem
+
+	// An OpRun is evaluated by the store's owner, not by Apply. Key is any key of its slot, Value the program, Old the
+	// caller's rights and Delta the most bytes that its replies may take. They are returned as Result.Previous. Grows
+	// says whether it may need more memory; it is not logged.
+	Grows bool
 }
 
 // Errors of Op.Validate.
@@ -142,6 +148,7 @@ const (
 	StatusInvalid         Status = 8  // Op.Validate fails, or the key is empty
 	StatusFull            Status = 9  // the store holds as much as Limits allow it
 	StatusAnswerFull      Status = 10 // the results of a batch would bring back more than Batch.ResultBytesMax
+	StatusWrongType       Status = 11 // the op needs a string, and the key holds a collection
 
 	// Of OpAttach, and StatusLeaseBytes of any write that makes an attached key larger.
 	StatusNoLease     Status = 16 // the lease is missing or expired
@@ -161,6 +168,7 @@ var statusNames = [...]string{
 	StatusInvalid:         "invalid",
 	StatusFull:            "full",
 	StatusAnswerFull:      "results too large",
+	StatusWrongType:       "wrong type",
 	StatusNoLease:         "no such lease",
 	StatusLeaseNested:     "nested lease",
 	StatusLeaseKeys:       "too many keys attached to the lease",

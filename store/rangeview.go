@@ -42,6 +42,7 @@ type RangeView struct {
 	slots   slotSet // those owned; what comes with others later has versions of its own
 	leasing slotSet // those in which keys had leases
 	to      []byte  // nil: there is no end
+	all     bool    // see Store.ScanAll
 
 	// All below is guarded by store.mu.
 	next []byte // keys below it have been read
@@ -82,7 +83,14 @@ func (k *superseded) record() record {
 // FreezeRange returns a view of the keys in [from, to) as they are now; to nil means no end. Close it. From any goroutine: as for every reader,
 // now is between two operations. Errors: ErrTooManyViews.
 func (s *Store) FreezeRange(from, to []byte) (*RangeView, error) {
-	v := &RangeView{store: s, next: boundOf(from), to: boundOf(to), broken: make(chan struct{}),
+	return s.freezeRange(from, to, false)
+}
+
+// FreezeAll is FreezeRange for a view that shows what ScanAll does.
+func (s *Store) FreezeAll(from, to []byte) (*RangeView, error) { return s.freezeRange(from, to, true) }
+
+func (s *Store) freezeRange(from, to []byte, all bool) (*RangeView, error) {
+	v := &RangeView{store: s, all: all, next: boundOf(from), to: boundOf(to), broken: make(chan struct{}),
 		kept: btree.NewBTreeGOptions(supersededLess, btree.Options{NoLocks: true})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,7 +125,7 @@ func (v *RangeView) Broken() <-chan struct{} { return v.broken }
 // Scan calls fn for the next keys of the view, as Store.Scan does: until it returns false, limit keys were passed, or there are no more, which is
 // what more tells. Errors, after which what was passed is worth nothing: ErrViewBroken, ErrViewClosed.
 func (v *RangeView) Scan(limit int, fn func(key, value []byte, m Meta) bool) (more bool, err error) {
-	next, more := scanBy(v.readSlice, v.next, v.to, limit, 0, fn)
+	next, more := scanBy(v.readSlice, scanRange{from: v.next, to: v.to, all: v.all}, limit, 0, fn)
 	return more, v.pass(next, more)
 }
 
@@ -216,7 +224,7 @@ func (v *RangeView) needsLocked(r *record) bool {
 	if r.version > v.version {
 		return false
 	}
-	return bytes.Compare(r.key, v.next) >= 0 && (v.to == nil || bytes.Compare(r.key, v.to) < 0) || r.expiresAt > 0 && v.leasing.has(r.slot)
+	return (v.all || !isReserved(r.key)) && bytes.Compare(r.key, v.next) >= 0 && (v.to == nil || bytes.Compare(r.key, v.to) < 0) || r.expiresAt > 0 && v.leasing.has(r.slot)
 }
 
 // keepForRangesLocked is called before an item is changed in its place or taken out.
@@ -271,6 +279,9 @@ func (v *RangeView) readSlice(l *scanSlice, q scanRange) {
 	looked := 0
 	// visit shows an item; false: the slice ends before it.
 	visit := func(r *record, shown bool) bool {
+		if q.skips(l, r.key) {
+			return false
+		}
 		if looked == q.sliceKeys || len(l.bytes) >= scanSliceBytes {
 			l.resume, l.more = append(l.resume[:0], r.key...), true
 			return false
@@ -279,7 +290,7 @@ func (v *RangeView) readSlice(l *scanSlice, q scanRange) {
 		if !shown {
 			return true
 		}
-		if r.expiresAt = v.endOfLocked(r); !over(r.expiresAt, v.time) {
+		if r.expiresAt = v.endOfLocked(r); q.shows(r, v.time) {
 			l.add(r)
 		}
 		return true

@@ -9,6 +9,12 @@ type Meta struct {
 	ValueBytes int  // length of the value
 	// Lease is the key that it is attached to; empty: none.
 	Lease string
+
+	// Typed means that the value is a Head. The other fields repeat what that says.
+	Typed     bool
+	Type      Type
+	Length    int64
+	PageBytes int64
 }
 
 // Presence tells a key that is missing from one that is only expired.
@@ -27,8 +33,8 @@ func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool
 	return value, m, status == StatusOK
 }
 
-// Lookup appends the value of a key to dst and returns it with StatusOK. With StatusNotFound (missing or expired) and
-// StatusNotOwned, dst comes back as it was. Key and ownership are read at the same moment, so a key whose slot is just
+// Lookup appends the value of a key to dst and returns it with StatusOK. With StatusNotFound (missing or expired),
+// StatusWrongType and StatusNotOwned, dst comes back as it was. Key and ownership are read at the same moment, so a key whose slot is just
 // arriving or leaving is never reported as missing. Nothing is allocated where dst has room, but a lease's name.
 func (s *Store) Lookup(slot uint16, key, dst []byte) (value []byte, m Meta, status Status) {
 	hash := s.index.Hash(key)
@@ -47,7 +53,10 @@ func (s *Store) Lookup(slot uint16, key, dst []byte) (value []byte, m Meta, stat
 		return dst, Meta{}, StatusNotFound
 	}
 	s.recency.noteRead(hash)
-	m = r.meta()
+	if m = r.meta(); r.typed {
+		s.mu.RUnlock()
+		return dst, m, StatusWrongType
+	}
 	if r.large != 0 { // never modified, so it is copied while others go on
 		s.mu.RUnlock()
 		return append(dst, r.value...), m, StatusOK

@@ -12,6 +12,8 @@ type BackupItem struct {
 	// Floor is the same for all items of one restore, and is no lower than any version that existed when it began.
 	// The write counter is raised to it. So a key with a higher version was written since, and is left alone.
 	Floor Version
+	// Typed means that the value is a Head. Such an item is written even if it has expired, so that its pages are freed.
+	Typed bool
 }
 
 func (r *BackupItem) valid(attached bool) bool {
@@ -31,7 +33,7 @@ func evalRestore(in input) outcome {
 	if len(in.op.Lease) > 0 {
 		o.life = attachedTo(in.op.Lease)
 	}
-	o.effect = effectRestore
+	o.effect, o.typed = effectRestore, in.op.Backup.Typed
 	return o
 }
 
@@ -49,7 +51,7 @@ func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outc
 	switch {
 	case item.Version == 0:
 		return StatusOK
-	case item.ExpiresAt != 0 && item.ExpiresAt <= s.time:
+	case item.ExpiresAt != 0 && item.ExpiresAt <= s.time && !item.Typed:
 		return StatusNotFound
 	case current.versionOrZero() > item.Floor:
 		return StatusConditionNotMet
@@ -60,7 +62,7 @@ func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outc
 	if current == nil && held.ref != 0 && t.attached > 0 {
 		s.endAttached(t, held)
 	}
-	next := record{key: op.Key, value: o.value, life: o.life, slot: slot, version: item.Version}
+	next := record{key: op.Key, value: o.value, life: o.life, slot: slot, version: item.Version, typed: o.typed}
 	// A key's version never goes back, and never stands for two values.
 	if v := current.versionOrZero(); v > item.Version || v == item.Version && string(current.value) != string(o.value) {
 		next.version = s.version + 1

@@ -21,17 +21,23 @@ const ScanSliceKeys = 256
 // The lock is taken for slices of at most ScanSliceKeys keys and never while fn runs. Each slice shows
 // one moment. A scan over several slices may see a later write and miss an earlier one, but shows every
 // key that was there all along exactly once. key and value are valid during the call only and must not
-// be modified.
+// be modified. Reserved keys are left out; the value of a collection is its Head.
 func (s *Store) Scan(from, to []byte, limit, bytesMax int, fn func(key, value []byte, m Meta) bool) (next []byte, more bool) {
-	return scanBy(s.readSlice, from, to, limit, bytesMax, fn)
+	return scanBy(s.readSlice, scanRange{from: from, to: to}, limit, bytesMax, fn)
+}
+
+// ScanAll is Scan with the reserved keys, and with typed items that have expired, without which some of the pages
+// would have no owner.
+func (s *Store) ScanAll(from, to []byte, limit, bytesMax int, fn func(key, value []byte, m Meta) bool) (next []byte, more bool) {
+	return scanBy(s.readSlice, scanRange{from: from, to: to, all: true}, limit, bytesMax, fn)
 }
 
 // scanLooksMax keeps a page from taking seconds where millions of keys in a row have expired, and are not reaped yet.
 const scanLooksMax = 1 << 16
 
 // scanBy is Scan of what read finds.
-func scanBy(read func(*scanSlice, scanRange), from, to []byte, limit, bytesMax int, fn func(key, value []byte, m Meta) bool) (next []byte, more bool) {
-	q := scanRange{from: from, to: to, endless: to == nil, sliceKeys: ScanSliceKeys}
+func scanBy(read func(*scanSlice, scanRange), q scanRange, limit, bytesMax int, fn func(key, value []byte, m Meta) bool) (next []byte, more bool) {
+	q.endless, q.sliceKeys = q.to == nil, ScanSliceKeys
 	if limit > 0 && limit < ScanSliceKeys {
 		q.sliceKeys = limit + 1 // one more shows where to go on
 	}
@@ -65,7 +71,22 @@ func scanBy(read func(*scanSlice, scanRange), from, to []byte, limit, bytesMax i
 type scanRange struct {
 	from, to  []byte // [from, to)
 	endless   bool   // to does not count
+	all       bool   // see ScanAll
 	sliceKeys int
+}
+
+// skips reports whether a slice ends at a key, to go on behind the reserved ones.
+func (q *scanRange) skips(l *scanSlice, key []byte) bool {
+	if q.all || !isReserved(key) {
+		return false
+	}
+	l.resume, l.more = append(l.resume[:0], reservedEnd...), true
+	return true
+}
+
+// shows reports whether an item with the expiry time that readers see is in the scan.
+func (q *scanRange) shows(r *record, now Time) bool {
+	return !over(r.expiresAt, now) || q.all && r.typed
 }
 
 // scanSliceBytes is how much a slice copies before it ends, large values apart, which it need not copy.
@@ -134,7 +155,7 @@ func (s *Store) readSlice(l *scanSlice, q scanRange) {
 		for i, ref := range refs {
 			prefetchAhead(s.items.cells.Reader(), refs[:min(i+q.sliceKeys-looked+1, len(refs))], i)
 			r := decodeItem(s.items.cells.Bytes(ref))
-			if !q.endless && bytes.Compare(r.key, q.to) >= 0 {
+			if !q.endless && bytes.Compare(r.key, q.to) >= 0 || q.skips(l, r.key) {
 				return false
 			}
 			if looked == q.sliceKeys || len(l.bytes) >= scanSliceBytes {
@@ -145,7 +166,7 @@ func (s *Store) readSlice(l *scanSlice, q scanRange) {
 			if !s.owned.has(r.slot) {
 				continue
 			}
-			if r.expiresAt = s.endOfLocked(&r); !over(r.expiresAt, s.time) {
+			if r.expiresAt = s.endOfLocked(&r); q.shows(&r, s.time) {
 				s.items.load(&r)
 				l.add(&r)
 			}

@@ -62,6 +62,7 @@ type Store struct {
 	scratch    []byte      // of the item being written
 	digits     [20]byte    // of the number being written
 	due        []arena.Ref // of the items being reaped, or removed with their lease
+	orphans    []orphan    // of the operation in hand
 	history    *History    // where changes are noted; nil: nowhere
 }
 

@@ -14,6 +14,7 @@ type tableState struct {
 	stats      Stats // of keys
 	nextExpiry Time  // the earliest, 0: none
 	attached   int   // keys that have a lease
+	counts     KeyCounts
 	use        slotUse
 }
 

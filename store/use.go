@@ -65,7 +65,7 @@ func (s *Store) noteReadLocked(t *table, slot uint16, hash uint64, key []byte) {
 // noteWriteLocked counts a write.
 func (s *Store) noteWriteLocked(t *table, slot uint16, hash uint64, key []byte) {
 	t.use.writes++
-	if s.writesSeen++; sampled(s.writesSeen) {
+	if s.writesSeen++; sampled(s.writesSeen) && !isInternal(key) {
 		s.hot.offer(hash, slot, key, 0, sampleEvery)
 	}
 }

@@ -29,6 +29,7 @@ type Item struct {
 	ExpiresAt Time // 0: does not expire by itself
 	// Lease is the key that it is attached to; nil: none. It then has no expiry time of its own.
 	Lease []byte
+	Typed bool // Value is a Head
 }
 
 // View is a store as it was at one moment, read slot by slot while the store goes on.

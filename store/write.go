@@ -26,9 +26,12 @@ func (s *Store) replaceLocked(t *table, hash uint64, held, next *record, item []
 		if len(s.ranges) > 0 {
 			s.keepForRangesLocked(held)
 		}
+		if held.typed {
+			s.noteOrphanLocked(held, next)
+		}
 		t.stats.subtract(held, heldChecksum)
 		s.stats.subtract(held, heldChecksum)
-		if len(next.value) < len(held.value) {
+		if next.size() < held.size() {
 			s.largest.withdraw(held)
 		}
 	}
@@ -37,7 +40,7 @@ func (s *Store) replaceLocked(t *table, hash uint64, held, next *record, item []
 	if len(s.exports) > 0 {
 		s.noteDirtyLocked(next.slot, next.key, next.bytes())
 	}
-	s.largest.offer(next.slot, next.key, int64(len(next.key)+len(next.value)))
+	s.largest.offerItem(next)
 	s.putLocked(t, hash, held, next, item)
 	if arena.Invariants {
 		s.checkPutLocked(t, hash, next, checksum)
@@ -81,6 +84,7 @@ func (s *Store) putLocked(t *table, hash uint64, held, next *record, item []byte
 		must(s.index.Insert(&t.keys, hash, next.ref))
 		must(s.byKey.Insert(next.key, next.ref))
 		s.addDeadlineLocked(t, next)
+		t.counts.add(next.key, 1)
 		return
 	}
 	cell := s.items.cells.Bytes(held.ref)
@@ -139,7 +143,11 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	if len(s.exports) > 0 {
 		s.noteDirtyLocked(r.slot, r.key, len(r.key))
 	}
+	if r.typed {
+		s.noteOrphanLocked(r, nil)
+	}
 	checksum := r.checksum()
+	t.counts.add(r.key, -1)
 	t.stats.subtract(r, checksum)
 	s.stats.subtract(r, checksum)
 	s.largest.withdraw(r)

@@ -234,6 +234,14 @@ func (x *Index) Refs(t *Table, from uint64, atLeast int, fn func(arena.Ref)) (ne
 	return 0
 }
 
+// AnyBlock calls fn for the references in the block that a hash belongs to.
+func (x *Index) AnyBlock(t *Table, hash uint64, fn func(arena.Ref)) {
+	if t.large == nil {
+		hash = 0
+	}
+	x.Refs(t, hash, 1, fn)
+}
+
 func eachRef(block []byte, fn func(arena.Ref)) {
 	for ; len(block) > 0; block = block[bucketBytes:] {
 		for i := range bucketEntries {

@@ -1,0 +1,435 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/ostraka-db/ostraka/store/internal/arena"
+)
+
+// Errors of a Tx's writes. The transaction is unchanged after them.
+var (
+	ErrTxTooLarge = errors.New("a transaction may write at most 256 MiB")
+	ErrFull       = errors.New("the shard holds as much as it can")
+	ErrLeaseFull  = errors.New("too many bytes would be attached to the key's lease")
+)
+
+const (
+	// txBytesMax bounds the keys, values and notes that a Tx holds, with txItemBytes for each.
+	txBytesMax  = 256 << 20
+	txItemBytes = 256
+	// txBufferBytes is the memory that a Tx hands out before it turns to the heap.
+	txBufferBytes = 64 << 10
+	// txKeysFew is how many keys are searched linearly, and are kept for the next transaction.
+	txKeysFew = 16
+)
+
+// KeepExpiry, as Entry.ExpiresAt of Tx.Put, keeps the key's expiry time or lease.
+const KeepExpiry Time = -1
+
+// Entry is the state of a key in a Tx.
+type Entry struct {
+	Value     []byte
+	Typed     bool // Value is a Head
+	Slot      uint16
+	Version   Version
+	ExpiresAt Time // by itself or with its lease; 0: it does not expire
+}
+
+// Tx is a transaction over any slots that the store serves. Its writes are kept aside, and Commit makes them all at one
+// version. The store does not change meanwhile, so the slices that a Tx returns stay valid until it ends. They must not
+// be modified, nor those that it was given. Methods that take a slot need one that it Serves.
+type Tx struct {
+	store    *Store
+	readOnly bool
+
+	// keys are those written, in order. byName finds them once there are more than a few.
+	keys   []*batchKey
+	byName map[string]*batchKey
+	notes  []Change
+	// orphans are the collections that were given pages.
+	orphans []orphan
+	// What the store is going to hold more, and what the transaction holds.
+	moreKeys, moreBytes int64
+	moreCounts          map[uint16]KeyCounts
+	heldBytes           int
+
+	few    [txKeysFew]batchKey
+	buffer []byte
+}
+
+var transactions = sync.Pool{New: func() any {
+	return &Tx{buffer: make([]byte, 0, txBufferBytes), moreCounts: map[uint16]KeyCounts{}}
+}}
+
+// Begin starts a transaction, which must end before the store is written in another way. Writer only.
+func (s *Store) Begin() *Tx {
+	tx := transactions.Get().(*Tx)
+	tx.store, tx.readOnly = s, false
+	return tx
+}
+
+// BeginRead starts a transaction that must not write. It holds the writer up until it ends. From any goroutine.
+func (s *Store) BeginRead() *Tx {
+	tx := s.Begin()
+	tx.readOnly = true
+	s.mu.RLock()
+	return tx
+}
+
+// Rollback ends the transaction and changes nothing.
+func (tx *Tx) Rollback() {
+	if tx.readOnly {
+		tx.store.mu.RUnlock()
+	}
+	if len(tx.keys)+len(tx.notes) > 0 {
+		clear(tx.few[:min(len(tx.keys), txKeysFew)])
+		clear(tx.moreCounts)
+		tx.keys, tx.notes, tx.byName = reused(tx.keys), reused(tx.notes), nil
+	}
+	tx.store, tx.orphans, tx.buffer, tx.moreKeys, tx.moreBytes, tx.heldBytes = nil, nil, tx.buffer[:0], 0, 0, 0
+	transactions.Put(tx)
+}
+
+// reused returns an empty slice, with the memory of s unless that is much.
+func reused[T any](s []T) []T {
+	if cap(s) > 4*txKeysFew {
+		return nil
+	}
+	clear(s)
+	return s[:0]
+}
+
+// Serves reports whether the store serves a slot.
+func (tx *Tx) Serves(slot uint16) bool { return tx.store.owned.has(slot) }
+
+// Time is the store's.
+func (tx *Tx) Time() Time { return tx.store.time }
+
+// Version is the version that the transaction's writes get.
+func (tx *Tx) Version() Version { return tx.store.version + 1 }
+
+// Writes reports whether Commit would step the version.
+func (tx *Tx) Writes() bool { return len(tx.keys)+len(tx.notes) > 0 }
+
+// Alloc returns memory that is valid until the transaction ends. It is not zeroed.
+func (tx *Tx) Alloc(size int) []byte {
+	used := len(tx.buffer)
+	if size > cap(tx.buffer)-used {
+		return make([]byte, size)
+	}
+	tx.buffer = tx.buffer[:used+size]
+	return tx.buffer[used : used+size : used+size]
+}
+
+// Get returns a key, unless it is missing or expired.
+func (tx *Tx) Get(slot uint16, key []byte) (e Entry, ok bool) {
+	s := tx.store
+	hash := s.index.Hash(key)
+	if k := tx.written(hash, key); k != nil {
+		return tx.entry(&k.now), k.exists
+	}
+	t := s.served(slot)
+	if !isInternal(key) {
+		s.recency.noteRead(hash)
+		if tx.readOnly && s.countRead() {
+			s.noteReadLocked(t, slot, hash, key)
+		}
+	}
+	var r record
+	if s.lookUpLocked(t, hash, key, &r) != Present {
+		return Entry{}, false
+	}
+	return tx.entry(&r), true
+}
+
+func (tx *Tx) entry(r *record) Entry {
+	return Entry{Value: slices.Clip(r.value), Typed: r.typed, Slot: r.slot, Version: r.version,
+		ExpiresAt: tx.store.endOfLocked(r)}
+}
+
+// written returns a key that the transaction has written, or nil.
+func (tx *Tx) written(hash uint64, key []byte) *batchKey {
+	if tx.byName != nil {
+		return tx.byName[string(key)]
+	}
+	for _, k := range tx.keys {
+		if k.hash == hash && string(k.now.key) == string(key) {
+			return k
+		}
+	}
+	return nil
+}
+
+// at returns the place for writes of a key, which it copies.
+func (tx *Tx) at(slot uint16, key []byte) *batchKey {
+	s := tx.store
+	hash := s.index.Hash(key)
+	if k := tx.written(hash, key); k != nil {
+		return k
+	}
+	var k *batchKey
+	if n := len(tx.keys); n < txKeysFew {
+		k = &tx.few[n]
+	} else {
+		k = new(batchKey)
+	}
+	k.load(s, slot, hash, append(tx.Alloc(len(key))[:0], key...))
+	tx.keys = append(tx.keys, k)
+	tx.heldBytes += txItemBytes + len(key)
+	switch {
+	case tx.byName != nil:
+		tx.byName[string(key)] = k
+	case len(tx.keys) > txKeysFew:
+		tx.byName = make(map[string]*batchKey)
+		for _, k := range tx.keys {
+			tx.byName[string(k.now.key)] = k
+		}
+	}
+	return k
+}
+
+// Put writes Value, Typed and ExpiresAt, which must not have passed, to a key of e.Slot.
+func (tx *Tx) Put(key []byte, e Entry) error {
+	s := tx.store
+	if err := cmp.Or(s.limits.CheckKey(key), s.limits.CheckValue(e.Value)); err != nil {
+		return err
+	}
+	k, size := tx.at(e.Slot, key), len(key)+len(e.Value)
+	keys, bytes := k.size()
+	next := life{expiresAt: max(e.ExpiresAt, 0)}
+	if e.ExpiresAt == KeepExpiry && k.exists {
+		next = k.now.life
+	}
+	switch size += len(next.lease); {
+	case tx.heldBytes+size > txBytesMax:
+		return ErrTxTooLarge
+	case !s.limits.admit(s.stats, tx.moreKeys+1-keys, tx.moreBytes+int64(size)-bytes):
+		return ErrFull
+	case next.lease != nil && !tx.leaseHolds(k, size):
+		return ErrLeaseFull
+	}
+	tx.become(k, true, e.Value, e.Typed, next)
+	return nil
+}
+
+// leaseHolds reports whether a key that is attached to a lease may take size bytes.
+func (tx *Tx) leaseHolds(k *batchKey, size int) bool {
+	s, keys := tx.store, 0
+	s.eachAttached(s.tables.of(k.now.slot), k.now.slot, k.now.lease, func(r *record) bool {
+		if other := tx.written(s.index.Hash(r.key), r.key); other == nil {
+			size += r.bytes()
+		} else if other != k {
+			size += other.now.bytes()
+		}
+		keys++
+		return true
+	})
+	return leaseHolds(keys, size) == StatusOK
+}
+
+// Edit returns the value of a key that exists, for the caller to modify in place. The key must have been written by
+// Edit or with memory of the caller's, if at all.
+func (tx *Tx) Edit(slot uint16, key []byte) []byte {
+	k := tx.at(slot, key)
+	if !k.changed && k.exists {
+		tx.become(k, true, append(tx.Alloc(len(k.now.value))[:0], k.now.value...), k.now.typed, k.now.life)
+	}
+	return k.now.value
+}
+
+// Delete removes a key, and those attached to it.
+func (tx *Tx) Delete(slot uint16, key []byte) {
+	k, s := tx.at(slot, key), tx.store
+	if !k.exists {
+		return
+	}
+	tx.become(k, false, nil, false, life{})
+	if t := s.tables.of(slot); t.attached > 0 && k.live() {
+		s.eachAttached(t, slot, key, func(r *record) bool {
+			if attached := tx.at(slot, r.key); attached.exists && attached.now.lease != nil {
+				tx.become(attached, false, nil, false, life{})
+			}
+			return true
+		})
+	}
+}
+
+func (tx *Tx) become(k *batchKey, exists bool, value []byte, typed bool, l life) {
+	keys, bytes := k.size()
+	if k.changed {
+		tx.heldBytes -= len(k.now.value)
+	}
+	tx.heldBytes += len(value)
+	k.now.value, k.now.large, k.now.typed, k.now.life, k.now.version = value, 0, typed, l, tx.Version()
+	k.exists, k.changed = exists, true
+	keysNow, bytesNow := k.size()
+	tx.moreKeys, tx.moreBytes = tx.moreKeys+keysNow-keys, tx.moreBytes+bytesNow-bytes
+	if keysNow != keys {
+		counts := tx.moreCounts[k.now.slot]
+		counts.add(k.now.key, keysNow-keys)
+		tx.moreCounts[k.now.slot] = counts
+	}
+}
+
+// NewPagesID returns the ID for a collection that gets its first page. tag is a hash tag of four bytes for slot. If no
+// head has the ID at the commit, the pages are freed.
+func (tx *Tx) NewPagesID(slot uint16, tag []byte) []byte {
+	o := orphan{slot: slot}
+	id := binary.BigEndian.AppendUint64(append(o.id[:0], tag...), uint64(tx.Version()))
+	id = binary.BigEndian.AppendUint32(id, uint32(len(tx.orphans)))
+	tx.orphans = append(tx.orphans, o)
+	return id
+}
+
+// Note puts a ChangeSet into the history that changes no key.
+func (tx *Tx) Note(key, value []byte) error {
+	if len(key) > math.MaxUint16 {
+		return &LimitError{Limit: LimitKeyBytes, Got: len(key), Max: math.MaxUint16}
+	}
+	size := txItemBytes + len(key) + len(value)
+	if tx.heldBytes+size > txBytesMax {
+		return ErrTxTooLarge
+	}
+	tx.heldBytes += size
+	both := append(append(tx.Alloc(len(key) + len(value))[:0], key...), value...)
+	tx.notes = append(tx.notes, Change{Kind: ChangeSet, Key: both[:len(key)], Value: both[len(key):]})
+	return nil
+}
+
+// Commit makes the transaction's writes, and ends it.
+func (tx *Tx) Commit() {
+	defer tx.Rollback()
+	if !tx.Writes() {
+		return
+	}
+	s := tx.store
+	tx.gatherEnded()
+	// The list loses keys, but Rollback needs its length.
+	changed := slices.DeleteFunc(tx.keys, (*batchKey).unchanged)
+	if s.history != nil {
+		s.noteDue(ChangeExpire, false)
+		before := len(s.due) + len(tx.notes)
+		for i := range tx.notes {
+			note := &tx.notes[i]
+			note.Position, note.Time = Position{tx.Version(), indexOf(len(s.due)+i, before+len(changed))}, s.time
+			s.history.stage(note, nil)
+		}
+		s.noteBatch(changed, before)
+	}
+	s.writeKeys(changed)
+	if s.orphans = append(s.orphans, tx.orphans...); len(s.orphans) > 0 {
+		s.orphans = slices.DeleteFunc(s.orphans, adoptedBy(changed))
+		s.buryOrphans()
+	}
+}
+
+// gatherEnded puts into the store's due list what is attached to expired keys that the transaction has written anew.
+func (tx *Tx) gatherEnded() {
+	s := tx.store
+	s.due = s.due[:0]
+	for _, k := range tx.keys {
+		if t := s.tables.of(k.now.slot); k.over && k.exists && t.attached > 0 {
+			s.eachAttached(t, k.now.slot, k.now.key, func(r *record) bool {
+				if attached := tx.written(s.index.Hash(r.key), r.key); attached == nil || !attached.exists {
+					s.due = append(s.due, r.ref)
+				}
+				return true
+			})
+		}
+	}
+}
+
+// adoptedBy returns whether one of the keys that were just written is the head of some pages.
+func adoptedBy(written []*batchKey) func(orphan) bool {
+	ids := make(map[string]bool)
+	for _, k := range written {
+		if k.exists && k.now.typed {
+			ids[string(k.now.head().Pages.ID)] = true
+		}
+	}
+	return func(o orphan) bool { return ids[string(o.id[:])] }
+}
+
+// Counts returns how many items a slot has.
+func (tx *Tx) Counts(slot uint16) KeyCounts {
+	c, more := tx.store.served(slot).counts, tx.moreCounts[slot]
+	return KeyCounts{c.Ordinary + more.Ordinary, c.InDatabase + more.InDatabase, c.Internal + more.Internal}
+}
+
+// Ascend calls fn for the keys in [from, to) of all served slots, in order, until it returns false. to nil means no end.
+// Reserved keys are included only if from is one. fn may write; keys that it adds are not visited.
+func (tx *Tx) Ascend(from, to []byte, fn func(key []byte, e Entry) bool) {
+	if !isReserved(from) && string(from) < reservedPrefix && (to == nil || string(to) > reservedPrefix) {
+		if !tx.ascend(from, []byte(reservedPrefix), fn) {
+			return
+		}
+		from = []byte(reservedEnd)
+	}
+	tx.ascend(from, to, fn)
+}
+
+func (tx *Tx) ascend(from, to []byte, fn func(key []byte, e Entry) bool) (more bool) {
+	within := func(key []byte) bool { return to == nil || bytes.Compare(key, to) < 0 }
+	var added []*batchKey
+	for _, k := range tx.keys {
+		if k.held.ref == 0 && bytes.Compare(k.now.key, from) >= 0 && within(k.now.key) {
+			added = append(added, k)
+		}
+	}
+	slices.SortFunc(added, func(a, b *batchKey) int { return bytes.Compare(a.now.key, b.now.key) })
+	more = true
+	visitAdded := func(below []byte) {
+		for ; more && len(added) > 0 && (below == nil || bytes.Compare(added[0].now.key, below) < 0); added = added[1:] {
+			more = !added[0].exists || fn(added[0].now.key, tx.entry(&added[0].now))
+		}
+	}
+	tx.store.byKey.Ascend(from, func(refs []arena.Ref) bool {
+		for i, ref := range refs {
+			prefetchAhead(tx.store.items.cells.Reader(), refs, i)
+			key := tx.store.items.Key(ref)
+			if !within(key) {
+				return false
+			}
+			if visitAdded(key); more {
+				more = tx.visit(ref, fn)
+			}
+			if !more {
+				return false
+			}
+		}
+		return true
+	})
+	visitAdded(nil)
+	return more
+}
+
+// visit calls fn with the state of an item's key, unless that is missing, expired or not served.
+func (tx *Tx) visit(ref arena.Ref, fn func(key []byte, e Entry) bool) (more bool) {
+	s := tx.store
+	r := s.items.record(ref)
+	if len(tx.keys) > 0 {
+		if k := tx.written(s.index.Hash(r.key), r.key); k != nil {
+			return !k.exists || fn(r.key, tx.entry(&k.now))
+		}
+	}
+	return !s.owned.has(r.slot) || over(s.endOfLocked(&r), s.time) || fn(r.key, tx.entry(&r))
+}
+
+// Each calls fn for all keys of a slot, reserved ones too. Their order differs between replicas, and must not show in
+// a result.
+func (tx *Tx) Each(slot uint16, fn func(key []byte, e Entry)) {
+	visit := func(key []byte, e Entry) bool { fn(key, e); return true }
+	written := tx.keys
+	tx.store.eachRef(tx.store.served(slot), func(ref arena.Ref) { tx.visit(ref, visit) })
+	for _, k := range written {
+		if k.held.ref == 0 && k.exists && k.now.slot == slot {
+			fn(k.now.key, tx.entry(&k.now))
+		}
+	}
+}
