@@ -359,6 +359,8 @@ type NodeStatus struct {
 	CertificateExpires     time.Time `json:"certificate_expires,omitzero"`
 	CAExpires              time.Time `json:"ca_expires,omitzero"`
 	CertificateExpiresSoon bool      `json:"certificate_expires_soon,omitempty"`
+	// RedisClusterAddress is that of the Redis Cluster port, if there is one. Without a host, that of Address applies.
+	RedisClusterAddress string `json:"redis_cluster_address,omitempty"`
 }
 
 // ShardStatus is one shard's state. Leader, Term, Keys and Bytes are as its leader reports them.
@@ -456,6 +458,7 @@ func statusFromProto(p *ostrakapb.StatusResponse) *Status {
 			CertificateExpires:     timeOrZero(n.GetCertificateExpiresUnix()),
 			CAExpires:              timeOrZero(n.GetCaExpiresUnix()),
 			CertificateExpiresSoon: n.GetCertificateExpiresSoon(),
+			RedisClusterAddress:    n.GetRedisClusterAddress(),
 		})
 	}
 	for _, sh := range p.GetShards() {

@@ -165,6 +165,9 @@ func newPool(cfg *config, more ...grpc.DialOption) *pool {
 			MinConnectTimeout: connectTimeout,
 		}),
 	}
+	if cfg.metadata != nil {
+		options = append(options, grpc.WithPerRPCCredentials(basicCredentials{metadata: cfg.metadata}))
+	}
 	return &pool{dialer: cfg.dialer, tls: cfg.tls, options: append(options, more...), nodes: make(map[string]*node),
 		login: cfg.loginOptions,
 		beat:  min(max(min(cfg.attemptTimeout, cfg.timeout)/10, beatMin), beatMax), silence: cfg.attemptTimeout}

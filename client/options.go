@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -47,6 +48,8 @@ type config struct {
 	tls    func() *tls.Config
 	tlsErr error
 	login  *login // nil: no password
+	// metadata goes with every call.
+	metadata map[string]string
 	// clientID is drawn at random: two clients with one identity would be taken for each other.
 	clientID [16]byte
 }
@@ -69,6 +72,11 @@ func WithWaitForReady() Option { return func(c *config) { c.waitForReady = true 
 // not be "host:port".
 func WithDialer(dial func(ctx context.Context, address string) (net.Conn, error)) Option {
 	return func(c *config) { c.dialer = dial }
+}
+
+// WithMetadata adds gRPC metadata to every call, for a proxy or a node that needs it. It is sent in plaintext too.
+func WithMetadata(metadata map[string]string) Option {
+	return func(c *config) { c.metadata = maps.Clone(metadata) }
 }
 
 // WithLogger logs failed attempts and map changes at debug level. By default nothing is logged.

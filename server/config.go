@@ -53,6 +53,8 @@ type Config struct {
 	ConsoleHosts []string
 	// TLS secures both ports, and the connections to other nodes.
 	TLS TLSConfig
+	// FrontEnd describes the Redis ports, if the process has any.
+	FrontEnd FrontEndConfig
 
 	// AuditLog is the file that logins, refusals and administrative changes are appended to, or AuditToStdout; empty:
 	// none. It is not in FS.

@@ -28,6 +28,8 @@ func (c *Config) checkDescriptors() (err error) {
 			return err
 		}
 	}
+	c.FrontEnd.ConnectionsMax = max(min(c.FrontEnd.ConnectionsMax, c.descriptors/3), 0)
+	c.descriptors -= c.FrontEnd.ConnectionsMax
 	if c.descriptors < connlimit.DescriptorsMin {
 		return fmt.Errorf("%w: the open file limit is %d: raise it (ulimit -n) to %d at least",
 			ErrConfig, c.descriptors, connlimit.DescriptorsMin)

@@ -6,24 +6,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/forward"
-	"github.com/ostraka-db/ostraka/shard"
 )
 
 // newRouter returns the node's Router, and the listener through which that reaches the node itself. The advertised
 // address would not do: it need not be reachable from here.
 func (n *Node) newRouter() (*forward.Router, net.Listener) {
 	self, l := bufconn.Listen(64<<10), n.cfg.Limits
+	n.dialSelf = self.DialContext
 	router := forward.New(forward.Config{
-		Node: n,
-		Leader: func(id shard.ID) (shard.NodeID, bool) {
-			if replica, ok := exec.HostReplica(n.Host(), id); ok {
-				return replica.Leader(), true
-			}
-			return "", false
-		},
-		Dial: n.dialNode, DialSelf: self.DialContext, Explain: explainer{n}.Explain, Spawn: n.background.Go,
+		Node:   n,
+		Leader: n.FrontEnd().Leader,
+		Dial:   n.dialNode, DialSelf: self.DialContext, Explain: explainer{n}.Explain, Spawn: n.background.Go,
 		DialOptions: nodeDialOptions(n.cfg.ID),
 		Limits: forward.Limits{BatchOpsMax: l.BatchOpsMax, BatchBytesMax: l.BatchBytesMax,
 			ScanItemsMax: l.ScanItemsMax, ScanBytesMax: l.ScanBytesMax, MessageBytesMax: l.messageBytesMax(),

@@ -59,6 +59,8 @@ type Operations interface {
 
 // Settings are the parts of a node's configuration that it reports.
 type Settings struct {
+	// RedisClusterAddress is empty if the node has no Redis Cluster port.
+	RedisClusterAddress string
 	// DescribeTLS fills in how the node listens. It may be nil.
 	DescribeTLS func(*ostrakapb.NodeStatus)
 

@@ -113,7 +113,8 @@ func (s *Service) local(m *shard.Map) *ostrakapb.StatusResponse {
 	address, _ := s.node.Address(self)
 	node := &ostrakapb.NodeStatus{Id: string(self), Address: address, State: stateUp, Build: s.settings.Build,
 		Incarnation: s.node.Incarnation(), FormatLevel: s.node.FormatLevel(),
-		FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync}
+		FormatLevelMax: raftfsm.FormatLevel, Sync: s.settings.Sync,
+		RedisClusterAddress: s.settings.RedisClusterAddress}
 	if s.settings.DescribeTLS != nil {
 		s.settings.DescribeTLS(node)
 	}

@@ -197,9 +197,30 @@ func (id *Identity) Delegation() string {
 	if id.proof == asNode {
 		return ""
 	}
+	return id.Principal().Delegation(id.Addr)
+}
+
+// Principal is an Identity without its connection. Callers with equal principals have the same rights.
+type Principal struct {
+	User   string
+	proof  proof
+	userID raftfsm.UserID
+	secure bool
+}
+
+// Root has every right.
+var Root = Principal{User: raftfsm.RootName, proof: byCertificate, secure: true}
+
+// Principal returns who the caller is at the moment. It changes when a password is checked or goes out of date.
+func (id *Identity) Principal() Principal {
 	user := id.guard.policy().account(id.User)
-	return url.Values{"user": {id.User}, "proof": {string(id.proofFor(user))}, "from": {id.Addr},
-		"id": {strconv.FormatUint(uint64(user.ID), 10)}, "secure": {strconv.FormatBool(id.Secure)}}.Encode()
+	return Principal{User: id.User, proof: id.proofFor(user), userID: user.ID, secure: id.Secure}
+}
+
+// Delegation is Identity.Delegation for a caller at the address from.
+func (p Principal) Delegation(from string) string {
+	return url.Values{"user": {p.User}, "proof": {string(p.proof)}, "from": {from},
+		"id": {strconv.FormatUint(uint64(p.userID), 10)}, "secure": {strconv.FormatBool(p.secure)}}.Encode()
 }
 
 // delegate returns the identity of the caller on whose behalf the node id calls.

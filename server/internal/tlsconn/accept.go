@@ -29,14 +29,14 @@ var errPlaintext = errors.New("the connection is plaintext, and this node requir
 
 // protocol is what a port speaks inside TLS.
 type protocol struct {
-	alpn string
+	alpn []string
 	// refusePlaintext tells a plaintext client to use TLS.
 	refusePlaintext func(io.ReadWriter)
 }
 
 var (
-	grpcProtocol = protocol{"h2", refuseGRPC}
-	httpProtocol = protocol{"http/1.1", refuseHTTP}
+	grpcProtocol = protocol{[]string{"h2"}, refuseGRPC}
+	httpProtocol = protocol{[]string{"http/1.1"}, refuseHTTP}
 )
 
 // conn is an accepted connection.
@@ -110,7 +110,7 @@ func (c *conn) handshakeTLS(p protocol) error {
 	secured := tls.Server(c.raw, &tls.Config{
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{bundle.Pair.TLS()},
-		NextProtos:   []string{p.alpn},
+		NextProtos:   p.alpn,
 		// Probes, and users with a password, have no certificate.
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  bundle.Roots,
@@ -184,6 +184,18 @@ func (s serverCredentials) ServerHandshake(inner net.Conn) (net.Conn, credential
 		c.peer.Admit()
 	}
 	return c, c, nil
+}
+
+// Accept runs the handshake on a connection of another protocol. If the node requires TLS, a plaintext client is sent
+// refusal. On failure inner is closed.
+func (e *Endpoint) Accept(inner net.Conn, refusal string) (net.Conn, Peer, error) {
+	c := e.newConn(inner)
+	refuse := func(w io.ReadWriter) { _, _ = io.WriteString(w, refusal) } // the connection ends either way
+	if err := c.handshake(protocol{refusePlaintext: refuse}); err != nil {
+		c.raw.Close()
+		return nil, Peer{}, err
+	}
+	return c, c.peer, nil
 }
 
 // InProcess marks the listener through which a node calls itself. Its peers count as that node.
