@@ -1775,8 +1775,10 @@ type NodeStatus struct {
 	CaExpiresUnix          int64 `protobuf:"varint,64,opt,name=ca_expires_unix,json=caExpiresUnix,proto3" json:"ca_expires_unix,omitempty"`
 	// One of the two is in its last 30 days or the last quarter of its life, whichever is shorter, or has expired.
 	CertificateExpiresSoon bool `protobuf:"varint,65,opt,name=certificate_expires_soon,json=certificateExpiresSoon,proto3" json:"certificate_expires_soon,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// Where clients reach the node's Redis Cluster port; empty if it has none. Without a host, that of address applies.
+	RedisClusterAddress string `protobuf:"bytes,66,opt,name=redis_cluster_address,json=redisClusterAddress,proto3" json:"redis_cluster_address,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -1968,6 +1970,13 @@ func (x *NodeStatus) GetCertificateExpiresSoon() bool {
 		return x.CertificateExpiresSoon
 	}
 	return false
+}
+
+func (x *NodeStatus) GetRedisClusterAddress() string {
+	if x != nil {
+		return x.RedisClusterAddress
+	}
+	return ""
 }
 
 // RequestCounts counts the operations on keys that a node has answered since it started. Scans and watches are left out.
@@ -3433,7 +3442,7 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\aalready\x18\x04 \x01(\bR\aalready\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xc3\x06\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xf7\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -3460,7 +3469,8 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\rloopback_only\x18> \x01(\bR\floopbackOnly\x128\n" +
 	"\x18certificate_expires_unix\x18? \x01(\x03R\x16certificateExpiresUnix\x12&\n" +
 	"\x0fca_expires_unix\x18@ \x01(\x03R\rcaExpiresUnix\x128\n" +
-	"\x18certificate_expires_soon\x18A \x01(\bR\x16certificateExpiresSoon\"\xa9\x01\n" +
+	"\x18certificate_expires_soon\x18A \x01(\bR\x16certificateExpiresSoon\x122\n" +
+	"\x15redis_cluster_address\x18B \x01(\tR\x13redisClusterAddress\"\xa9\x01\n" +
 	"\rRequestCounts\x12\x14\n" +
 	"\x05reads\x18\x01 \x03(\x04R\x05reads\x12\x16\n" +
 	"\x06writes\x18\x02 \x03(\x04R\x06writes\x12'\n" +

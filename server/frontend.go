@@ -18,8 +18,6 @@ type FrontEndConfig struct {
 	ConnectionsMax int
 	// AllowAnonymous admits callers from other machines while the cluster asks nobody to log in.
 	AllowAnonymous bool
-	// ClusterAddress is the Redis Cluster port's, which other nodes learn from this one's status.
-	ClusterAddress string
 }
 
 var (
@@ -35,11 +33,14 @@ var (
 //	Listen ─► Accept ─► Caller.Login ─► Login.Principal ─► a client with Dial and Metadata
 type FrontEnd struct{ n *Node }
 
-// FrontEnd returns the node's FrontEnd. Its Listen may be called at once, and the rest after [Node.Started].
+// FrontEnd returns the node's FrontEnd. Its ports may be opened at once, and served after [Node.Started].
 func (n *Node) FrontEnd() *FrontEnd { return &FrontEnd{n} }
 
 // Listen opens a port, which counts as one of the node's when users are turned on.
 func (f *FrontEnd) Listen(address string) (net.Listener, error) { return f.n.bind(address) }
+
+// AdvertiseCluster puts the address of the Redis Cluster port into the node's status. Call it before [Node.Run].
+func (f *FrontEnd) AdvertiseCluster(address string) { f.n.redisClusterAddress = address }
 
 // ConnectionsMax is how many connections the front end may have.
 func (f *FrontEnd) ConnectionsMax() int { return f.n.cfg.FrontEnd.ConnectionsMax }

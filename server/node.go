@@ -53,6 +53,8 @@ type Node struct {
 	listener *connlimit.Listener
 	// access is set by serve.
 	access *access
+	// redisClusterAddress is set before Run, if at all.
+	redisClusterAddress string
 	// dialSelf connects to the gRPC server in memory. Set by newRouter.
 	dialSelf func(context.Context) (net.Conn, error)
 	// kv and admin are set by newGRPCServer.
@@ -203,7 +205,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	ostrakapb.RegisterKVServer(s, kv)
 	ostrakapb.RegisterBackupServer(s, kv.Backup())
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
-		DescribeTLS: n.describeTLS, RedisClusterAddress: n.cfg.FrontEnd.ClusterAddress}
+		DescribeTLS: n.describeTLS, RedisClusterAddress: n.redisClusterAddress}
 	settings.Requests, settings.Resources = kv.RequestCounts, n.resources
 	n.admin = admin.New(n.control, operations{n.control, n.jobs}, settings)
 	n.admin.Register(s)
