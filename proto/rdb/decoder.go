@@ -122,7 +122,8 @@ func (d *decoder) uint64() uint64 { return little.Uint64(d.fixed(8)) }
 // checksum reads and compares the checksum. A server with "rdbchecksum no" writes 0.
 func (d *decoder) checksum() {
 	d.release()
-	if computed, stored := d.sum, d.uint64(); stored != computed && stored != 0 {
+	computed := d.sum
+	if stored := d.uint64(); stored != computed && stored != 0 {
 		d.corrupt("wrong checksum")
 	}
 }

@@ -1,6 +1,9 @@
 package rdb
 
-import "strconv"
+import (
+	"math/bits"
+	"strconv"
+)
 
 // element is an element of a packed string: text, or an integer if text is nil.
 type element struct {
@@ -92,20 +95,16 @@ func listpackElement(p *packed) (e element) {
 	default:
 		p.invalid()
 	}
-	p.take(uint32(backLengthBytes(before - len(p.rest))))
+	// The size has 7 bits a byte. Redis before 8 adds a leading zero to the largest sizes of 2, 3 and 4 bytes.
+	size := before - len(p.rest)
+	if len(p.rest) > 0 && p.rest[0] == 0 {
+		p.take(1)
+	}
+	p.take(uint32(sizeBytes(size)))
 	return e
 }
 
-// backLengthBytes is the size of the field in which a listpack's element repeats its size, at 7 bits a byte. All but the
-// first bound are one less than would fit; that is the format.
-func backLengthBytes(size int) int {
-	for i, bound := range [...]int{1 << 7, 1<<14 - 1, 1<<21 - 1, 1<<28 - 1} {
-		if size < bound {
-			return i + 1
-		}
-	}
-	return 5
-}
+func sizeBytes(size int) int { return (bits.Len(uint(size)) + 6) / 7 }
 
 // ziplist is the packing of Redis 6: size (4), offset of the last element (4), count (2), elements. Each begins with the
 // size of the one before.

@@ -211,7 +211,10 @@ func (w *listpackWriter) string(s []byte) {
 // end completes an element, given the listpack with the element appended.
 func (w *listpackWriter) end(b []byte) {
 	size := len(b) - len(w.b)
-	n := backLengthBytes(size)
+	n := sizeBytes(size)
+	if n > 1 {
+		n = sizeBytes(size + 1) // as Redis 7.2 has it: see listpackElement
+	}
 	b = append(b, byte(size>>(7*(n-1))))
 	for i := n - 2; i >= 0; i-- {
 		b = append(b, 0x80|byte(size>>(7*i)))

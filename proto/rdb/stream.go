@@ -47,7 +47,8 @@ type streamReader struct {
 	*decoder
 	version int
 	entries uint64
-	top     StreamID
+	// top is the id of the last entry, and last the highest that was ever added.
+	top, last StreamID
 }
 
 func stream(version int) func(*decoder) {
@@ -130,6 +131,7 @@ func (s *streamReader) entry(p *packed, base StreamID, shared []element) {
 
 func (s *streamReader) counters() {
 	length, last := s.length(), s.id()
+	s.last = last
 	added, deletedMax := length, StreamID{}
 	if s.version >= 2 {
 		s.id() // of the first entry
@@ -161,6 +163,8 @@ func (s *streamReader) group() {
 	group, last, read := string(s.string()), s.id(), int64(-1)
 	if s.version >= 2 {
 		read = max(int64(s.length()), -1)
+	} else if last == s.last {
+		read = int64(s.entries)
 	}
 	s.groupCommand("CREATE", group, last.String(), "ENTRIESREAD", strconv.FormatInt(read, 10))
 	var pending []Pending
