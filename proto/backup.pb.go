@@ -26,15 +26,19 @@ type ValueType int32
 
 const (
 	ValueType_VALUE_TYPE_BYTES ValueType = 0
+	// The head of a collection, as the store encodes it. Its pages are records of their own, under reserved keys.
+	ValueType_VALUE_TYPE_HEAD ValueType = 1
 )
 
 // Enum value maps for ValueType.
 var (
 	ValueType_name = map[int32]string{
 		0: "VALUE_TYPE_BYTES",
+		1: "VALUE_TYPE_HEAD",
 	}
 	ValueType_value = map[string]int32{
 		"VALUE_TYPE_BYTES": 0,
+		"VALUE_TYPE_HEAD":  1,
 	}
 )
 
@@ -335,9 +339,10 @@ const file_ostraka_v1_backup_proto_rawDesc = "" +
 	"\x04type\x18\x06 \x01(\x0e2\x15.ostraka.v1.ValueTypeR\x04type\x12\x18\n" +
 	"\adeleted\x18\a \x01(\bR\adeleted\x12\x17\n" +
 	"\atime_ms\x18\b \x01(\x03R\x06timeMs\x12\x14\n" +
-	"\x05shard\x18\t \x01(\rR\x05shard*!\n" +
+	"\x05shard\x18\t \x01(\rR\x05shard*6\n" +
 	"\tValueType\x12\x14\n" +
-	"\x10VALUE_TYPE_BYTES\x10\x002O\n" +
+	"\x10VALUE_TYPE_BYTES\x10\x00\x12\x13\n" +
+	"\x0fVALUE_TYPE_HEAD\x10\x012O\n" +
 	"\x06Backup\x12E\n" +
 	"\x04Scan\x12\x1d.ostraka.v1.BackupScanRequest\x1a\x1e.ostraka.v1.BackupScanResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 

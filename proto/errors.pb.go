@@ -62,6 +62,8 @@ const (
 	Reason_REASON_SESSION_UNKNOWN Reason = 16
 	// This attempt was not applied, and the shard no longer knows whether an earlier one was.
 	Reason_REASON_RESULT_FORGOTTEN Reason = 17
+	// The operation needs a value, but the key holds a collection. Use the service Commands.
+	Reason_REASON_WRONG_TYPE Reason = 18
 	// The changes that a watch needs are no longer kept. Read the current state, and start a new watch.
 	Reason_REASON_COMPACTED Reason = 20
 	// The write needs more memory, and a node with a replica of the shard is over its memory limit. node names it;
@@ -104,6 +106,7 @@ var (
 		15:  "REASON_UNSUPPORTED",
 		16:  "REASON_SESSION_UNKNOWN",
 		17:  "REASON_RESULT_FORGOTTEN",
+		18:  "REASON_WRONG_TYPE",
 		20:  "REASON_COMPACTED",
 		24:  "REASON_MEMORY",
 		28:  "REASON_NO_LEASE",
@@ -132,6 +135,7 @@ var (
 		"REASON_UNSUPPORTED":       15,
 		"REASON_SESSION_UNKNOWN":   16,
 		"REASON_RESULT_FORGOTTEN":  17,
+		"REASON_WRONG_TYPE":        18,
 		"REASON_COMPACTED":         20,
 		"REASON_MEMORY":            24,
 		"REASON_NO_LEASE":          28,
@@ -418,7 +422,7 @@ const file_ostraka_v1_errors_proto_rawDesc = "" +
 	"\rshard_time_ms\x18\r \x01(\x03R\vshardTimeMs\x12#\n" +
 	"\rnever_applied\x18\x0e \x01(\bR\fneverApplied\x12\x12\n" +
 	"\x04node\x18\x14 \x01(\tR\x04node\x12\x12\n" +
-	"\x04keys\x18  \x03(\fR\x04keys*\xf1\x04\n" +
+	"\x04keys\x18  \x03(\fR\x04keys*\x88\x05\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_NOT_BOOTSTRAPPED\x10\x01\x12\x15\n" +
@@ -438,7 +442,8 @@ const file_ostraka_v1_errors_proto_rawDesc = "" +
 	"\x0fREASON_DEADLINE\x10\x0e\x12\x16\n" +
 	"\x12REASON_UNSUPPORTED\x10\x0f\x12\x1a\n" +
 	"\x16REASON_SESSION_UNKNOWN\x10\x10\x12\x1b\n" +
-	"\x17REASON_RESULT_FORGOTTEN\x10\x11\x12\x14\n" +
+	"\x17REASON_RESULT_FORGOTTEN\x10\x11\x12\x15\n" +
+	"\x11REASON_WRONG_TYPE\x10\x12\x12\x14\n" +
 	"\x10REASON_COMPACTED\x10\x14\x12\x11\n" +
 	"\rREASON_MEMORY\x10\x18\x12\x13\n" +
 	"\x0fREASON_NO_LEASE\x10\x1c\x12\x15\n" +

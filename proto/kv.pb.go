@@ -487,8 +487,11 @@ type TTLResponse struct {
 	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Remaining time to live; 0 if the key does not expire.
 	TtlMs int64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Size of the value in bytes.
+	// Size of the value in bytes; 0 for a collection.
 	ValueSize int64 `protobuf:"varint,4,opt,name=value_size,json=valueSize,proto3" json:"value_size,omitempty"`
+	// As in Item.
+	Type   string `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`
+	Length int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
 	// As in GetResponse.
 	SeenVersion   uint64 `protobuf:"varint,10,opt,name=seen_version,json=seenVersion,proto3" json:"seen_version,omitempty"`
 	SeenIndex     uint64 `protobuf:"varint,11,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
@@ -551,6 +554,20 @@ func (x *TTLResponse) GetTtlMs() int64 {
 func (x *TTLResponse) GetValueSize() int64 {
 	if x != nil {
 		return x.ValueSize
+	}
+	return 0
+}
+
+func (x *TTLResponse) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *TTLResponse) GetLength() int64 {
+	if x != nil {
+		return x.Length
 	}
 	return 0
 }
@@ -1744,7 +1761,9 @@ type RestoreRequest struct {
 	// As in SetRequest.
 	Lease []byte `protobuf:"bytes,6,opt,name=lease,proto3" json:"lease,omitempty"`
 	// The shard's write counter is raised to this, at most 2^62. Use the same for all keys of one restore.
-	Floor         uint64 `protobuf:"varint,7,opt,name=floor,proto3" json:"floor,omitempty"`
+	Floor uint64 `protobuf:"varint,7,opt,name=floor,proto3" json:"floor,omitempty"`
+	// The value is the head of a collection: its record has VALUE_TYPE_HEAD.
+	Head          bool `protobuf:"varint,8,opt,name=head,proto3" json:"head,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1828,6 +1847,13 @@ func (x *RestoreRequest) GetFloor() uint64 {
 	return 0
 }
 
+func (x *RestoreRequest) GetHead() bool {
+	if x != nil {
+		return x.Head
+	}
+	return false
+}
+
 type RestoreResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The shard's write counter afterwards; 0 if the key was left out.
@@ -1890,6 +1916,288 @@ func (x *RestoreResponse) GetNewer() bool {
 	return false
 }
 
+// RunRequest carries a program: Redis commands for one shard, encoded as docs/other-languages.md describes. The
+// caller needs the rights for all of them, or none is run. A command that fails gives an error reply, not a status.
+type RunRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Any key in the slot of the first command. It only routes the request.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Program       []byte `protobuf:"bytes,3,opt,name=program,proto3" json:"program,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunRequest) Reset() {
+	*x = RunRequest{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunRequest) ProtoMessage() {}
+
+func (x *RunRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunRequest.ProtoReflect.Descriptor instead.
+func (*RunRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RunRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *RunRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *RunRequest) GetProgram() []byte {
+	if x != nil {
+		return x.Program
+	}
+	return nil
+}
+
+type RunResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// RESP replies: one for an atomic program, otherwise one for each command that ran. At least the first command
+	// runs. Send those that have no reply again.
+	Replies []byte `protobuf:"bytes,1,opt,name=replies,proto3" json:"replies,omitempty"`
+	// The shard's write counter afterwards; 0 if unknown.
+	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunResponse) Reset() {
+	*x = RunResponse{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunResponse) ProtoMessage() {}
+
+func (x *RunResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunResponse.ProtoReflect.Descriptor instead.
+func (*RunResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RunResponse) GetReplies() []byte {
+	if x != nil {
+		return x.Replies
+	}
+	return nil
+}
+
+func (x *RunResponse) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+type QueryRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// As in RunRequest.
+	Key     []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Program []byte `protobuf:"bytes,3,opt,name=program,proto3" json:"program,omitempty"`
+	// As in GetRequest.
+	Level          ReadLevel `protobuf:"varint,4,opt,name=level,proto3,enum=ostraka.v1.ReadLevel" json:"level,omitempty"`
+	AtLeastVersion uint64    `protobuf:"varint,5,opt,name=at_least_version,json=atLeastVersion,proto3" json:"at_least_version,omitempty"`
+	AtLeastIndex   uint64    `protobuf:"varint,6,opt,name=at_least_index,json=atLeastIndex,proto3" json:"at_least_index,omitempty"`
+	MaxAgeUs       int64     `protobuf:"varint,7,opt,name=max_age_us,json=maxAgeUs,proto3" json:"max_age_us,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *QueryRequest) Reset() {
+	*x = QueryRequest{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryRequest) ProtoMessage() {}
+
+func (x *QueryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
+func (*QueryRequest) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *QueryRequest) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetProgram() []byte {
+	if x != nil {
+		return x.Program
+	}
+	return nil
+}
+
+func (x *QueryRequest) GetLevel() ReadLevel {
+	if x != nil {
+		return x.Level
+	}
+	return ReadLevel_READ_LEVEL_LINEARIZABLE
+}
+
+func (x *QueryRequest) GetAtLeastVersion() uint64 {
+	if x != nil {
+		return x.AtLeastVersion
+	}
+	return 0
+}
+
+func (x *QueryRequest) GetAtLeastIndex() uint64 {
+	if x != nil {
+		return x.AtLeastIndex
+	}
+	return 0
+}
+
+func (x *QueryRequest) GetMaxAgeUs() int64 {
+	if x != nil {
+		return x.MaxAgeUs
+	}
+	return 0
+}
+
+type QueryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in RunResponse.
+	Replies []byte `protobuf:"bytes,1,opt,name=replies,proto3" json:"replies,omitempty"`
+	// As in GetResponse.
+	SeenVersion   uint64 `protobuf:"varint,2,opt,name=seen_version,json=seenVersion,proto3" json:"seen_version,omitempty"`
+	SeenIndex     uint64 `protobuf:"varint,3,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	AgeUs         int64  `protobuf:"varint,4,opt,name=age_us,json=ageUs,proto3" json:"age_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryResponse) Reset() {
+	*x = QueryResponse{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryResponse) ProtoMessage() {}
+
+func (x *QueryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
+func (*QueryResponse) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *QueryResponse) GetReplies() []byte {
+	if x != nil {
+		return x.Replies
+	}
+	return nil
+}
+
+func (x *QueryResponse) GetSeenVersion() uint64 {
+	if x != nil {
+		return x.SeenVersion
+	}
+	return 0
+}
+
+func (x *QueryResponse) GetSeenIndex() uint64 {
+	if x != nil {
+		return x.SeenIndex
+	}
+	return 0
+}
+
+func (x *QueryResponse) GetAgeUs() int64 {
+	if x != nil {
+		return x.AgeUs
+	}
+	return 0
+}
+
 // Comparison checks the state of a key.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1906,7 +2214,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2226,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[25]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2239,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Comparison) GetKey() []byte {
@@ -2004,9 +2312,9 @@ func (*Comparison_Value) isComparison_Expected() {}
 // "{order-7}:total", puts keys into the same slot.
 //
 // The comparisons are evaluated first. If all hold, or there are none, then_ops run; otherwise else_ops. The lists
-// may contain get and any write except atomic and restore. Headers and read options inside them are ignored. Each operation
-// sees the effects of earlier ones. If one fails (its condition is not met, a value is not an integer, a required
-// key is missing), nothing is written. Getting or deleting a missing key is not a failure.
+// may contain get and any write except atomic, restore and run. Headers and read options inside them are ignored. Each
+// operation sees the effects of earlier ones. If one fails (its condition is not met, a value is not an integer, a
+// required key is missing), nothing is written. Getting or deleting a missing key is not a failure.
 type AtomicRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Header        *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
@@ -2019,7 +2327,7 @@ type AtomicRequest struct {
 
 func (x *AtomicRequest) Reset() {
 	*x = AtomicRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2031,7 +2339,7 @@ func (x *AtomicRequest) String() string {
 func (*AtomicRequest) ProtoMessage() {}
 
 func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[26]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2044,7 +2352,7 @@ func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicRequest.ProtoReflect.Descriptor instead.
 func (*AtomicRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AtomicRequest) GetHeader() *Header {
@@ -2094,7 +2402,7 @@ type AtomicResponse struct {
 
 func (x *AtomicResponse) Reset() {
 	*x = AtomicResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2414,7 @@ func (x *AtomicResponse) String() string {
 func (*AtomicResponse) ProtoMessage() {}
 
 func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[27]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2427,7 @@ func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicResponse.ProtoReflect.Descriptor instead.
 func (*AtomicResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AtomicResponse) GetMet() bool {
@@ -2180,6 +2488,8 @@ type Op struct {
 	//	*Op_Touch
 	//	*Op_Atomic
 	//	*Op_Restore
+	//	*Op_Run
+	//	*Op_Query
 	Op            isOp_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2187,7 +2497,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2509,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2522,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Op) GetOp() isOp_Op {
@@ -2330,6 +2640,24 @@ func (x *Op) GetRestore() *RestoreRequest {
 	return nil
 }
 
+func (x *Op) GetRun() *RunRequest {
+	if x != nil {
+		if x, ok := x.Op.(*Op_Run); ok {
+			return x.Run
+		}
+	}
+	return nil
+}
+
+func (x *Op) GetQuery() *QueryRequest {
+	if x != nil {
+		if x, ok := x.Op.(*Op_Query); ok {
+			return x.Query
+		}
+	}
+	return nil
+}
+
 type isOp_Op interface {
 	isOp_Op()
 }
@@ -2382,6 +2710,14 @@ type Op_Restore struct {
 	Restore *RestoreRequest `protobuf:"bytes,12,opt,name=restore,proto3,oneof"`
 }
 
+type Op_Run struct {
+	Run *RunRequest `protobuf:"bytes,13,opt,name=run,proto3,oneof"`
+}
+
+type Op_Query struct {
+	Query *QueryRequest `protobuf:"bytes,14,opt,name=query,proto3,oneof"`
+}
+
 func (*Op_Get) isOp_Op() {}
 
 func (*Op_Ttl) isOp_Op() {}
@@ -2406,6 +2742,10 @@ func (*Op_Atomic) isOp_Op() {}
 
 func (*Op_Restore) isOp_Op() {}
 
+func (*Op_Run) isOp_Op() {}
+
+func (*Op_Query) isOp_Op() {}
+
 type OpResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -2422,6 +2762,8 @@ type OpResult struct {
 	//	*OpResult_Touch
 	//	*OpResult_Atomic
 	//	*OpResult_Restore
+	//	*OpResult_Run
+	//	*OpResult_Query
 	//	*OpResult_Error
 	Result        isOpResult_Result `protobuf_oneof:"result"`
 	unknownFields protoimpl.UnknownFields
@@ -2430,7 +2772,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2784,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2797,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *OpResult) GetResult() isOpResult_Result {
@@ -2573,6 +2915,24 @@ func (x *OpResult) GetRestore() *RestoreResponse {
 	return nil
 }
 
+func (x *OpResult) GetRun() *RunResponse {
+	if x != nil {
+		if x, ok := x.Result.(*OpResult_Run); ok {
+			return x.Run
+		}
+	}
+	return nil
+}
+
+func (x *OpResult) GetQuery() *QueryResponse {
+	if x != nil {
+		if x, ok := x.Result.(*OpResult_Query); ok {
+			return x.Query
+		}
+	}
+	return nil
+}
+
 func (x *OpResult) GetError() *ErrorDetail {
 	if x != nil {
 		if x, ok := x.Result.(*OpResult_Error); ok {
@@ -2634,6 +2994,14 @@ type OpResult_Restore struct {
 	Restore *RestoreResponse `protobuf:"bytes,12,opt,name=restore,proto3,oneof"`
 }
 
+type OpResult_Run struct {
+	Run *RunResponse `protobuf:"bytes,13,opt,name=run,proto3,oneof"`
+}
+
+type OpResult_Query struct {
+	Query *QueryResponse `protobuf:"bytes,14,opt,name=query,proto3,oneof"`
+}
+
 type OpResult_Error struct {
 	Error *ErrorDetail `protobuf:"bytes,15,opt,name=error,proto3,oneof"`
 }
@@ -2662,6 +3030,10 @@ func (*OpResult_Atomic) isOpResult_Result() {}
 
 func (*OpResult_Restore) isOpResult_Result() {}
 
+func (*OpResult_Run) isOpResult_Result() {}
+
+func (*OpResult_Query) isOpResult_Result() {}
+
 func (*OpResult_Error) isOpResult_Result() {}
 
 type BatchRequest struct {
@@ -2674,7 +3046,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +3058,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +3071,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BatchRequest) GetHeader() *Header {
@@ -2726,7 +3098,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +3110,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +3123,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BatchResponse) GetResults() []*OpResult {
@@ -2772,7 +3144,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +3156,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +3169,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PipelineRequest) GetHeader() *Header {
@@ -2828,7 +3200,7 @@ type PipelineCall struct {
 
 func (x *PipelineCall) Reset() {
 	*x = PipelineCall{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2840,7 +3212,7 @@ func (x *PipelineCall) String() string {
 func (*PipelineCall) ProtoMessage() {}
 
 func (x *PipelineCall) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2853,7 +3225,7 @@ func (x *PipelineCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineCall.ProtoReflect.Descriptor instead.
 func (*PipelineCall) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PipelineCall) GetNumber() uint64 {
@@ -2888,7 +3260,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3272,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3285,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
@@ -2940,7 +3312,7 @@ type PipelineAnswer struct {
 
 func (x *PipelineAnswer) Reset() {
 	*x = PipelineAnswer{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3324,7 @@ func (x *PipelineAnswer) String() string {
 func (*PipelineAnswer) ProtoMessage() {}
 
 func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3337,7 @@ func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineAnswer.ProtoReflect.Descriptor instead.
 func (*PipelineAnswer) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PipelineAnswer) GetNumber() uint64 {
@@ -3010,7 +3382,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3394,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3407,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScanRequest) GetHeader() *Header {
@@ -3128,6 +3500,9 @@ type Item struct {
 	Value   []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
 	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	TtlMs   int64                  `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	// For a collection, which has no value: "list", "set", "zset", "hash" or "stream", and the number of its members.
+	Type   string `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`
+	Length int64  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
 	// The lease that the key is attached to, if any. ttl_ms is then that of the lease.
 	Lease         []byte `protobuf:"bytes,90,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3136,7 +3511,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3148,7 +3523,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3161,7 +3536,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Item) GetKey() []byte {
@@ -3192,6 +3567,20 @@ func (x *Item) GetTtlMs() int64 {
 	return 0
 }
 
+func (x *Item) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Item) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 func (x *Item) GetLease() []byte {
 	if x != nil {
 		return x.Lease
@@ -3216,7 +3605,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3228,7 +3617,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3241,7 +3630,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -3330,13 +3719,15 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	" \x01(\x04R\x0eatLeastVersion\x12$\n" +
 	"\x0eat_least_index\x18\v \x01(\x04R\fatLeastIndex\x12\x1c\n" +
 	"\n" +
-	"max_age_us\x18\f \x01(\x03R\bmaxAgeUs\"\xcc\x01\n" +
+	"max_age_us\x18\f \x01(\x03R\bmaxAgeUs\"\xf8\x01\n" +
 	"\vTTLResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x15\n" +
 	"\x06ttl_ms\x18\x03 \x01(\x03R\x05ttlMs\x12\x1d\n" +
 	"\n" +
-	"value_size\x18\x04 \x01(\x03R\tvalueSize\x12!\n" +
+	"value_size\x18\x04 \x01(\x03R\tvalueSize\x12\x12\n" +
+	"\x04type\x18\x05 \x01(\tR\x04type\x12\x16\n" +
+	"\x06length\x18\x06 \x01(\x03R\x06length\x12!\n" +
 	"\fseen_version\x18\n" +
 	" \x01(\x04R\vseenVersion\x12\x1d\n" +
 	"\n" +
@@ -3419,7 +3810,7 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\fR\x03key\"?\n" +
 	"\rTouchResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\xcb\x01\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\xdf\x01\n" +
 	"\x0eRestoreRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
@@ -3428,11 +3819,35 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\vdeadline_ms\x18\x05 \x01(\x03R\n" +
 	"deadlineMs\x12\x14\n" +
 	"\x05lease\x18\x06 \x01(\fR\x05lease\x12\x14\n" +
-	"\x05floor\x18\a \x01(\x04R\x05floor\"[\n" +
+	"\x05floor\x18\a \x01(\x04R\x05floor\x12\x12\n" +
+	"\x04head\x18\b \x01(\bR\x04head\"[\n" +
 	"\x0fRestoreResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x14\n" +
-	"\x05newer\x18\x03 \x01(\bR\x05newer\"x\n" +
+	"\x05newer\x18\x03 \x01(\bR\x05newer\"d\n" +
+	"\n" +
+	"RunRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
+	"\aprogram\x18\x03 \x01(\fR\aprogram\"A\n" +
+	"\vRunResponse\x12\x18\n" +
+	"\areplies\x18\x01 \x01(\fR\areplies\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x81\x02\n" +
+	"\fQueryRequest\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
+	"\aprogram\x18\x03 \x01(\fR\aprogram\x12+\n" +
+	"\x05level\x18\x04 \x01(\x0e2\x15.ostraka.v1.ReadLevelR\x05level\x12(\n" +
+	"\x10at_least_version\x18\x05 \x01(\x04R\x0eatLeastVersion\x12$\n" +
+	"\x0eat_least_index\x18\x06 \x01(\x04R\fatLeastIndex\x12\x1c\n" +
+	"\n" +
+	"max_age_us\x18\a \x01(\x03R\bmaxAgeUs\"\x82\x01\n" +
+	"\rQueryResponse\x12\x18\n" +
+	"\areplies\x18\x01 \x01(\fR\areplies\x12!\n" +
+	"\fseen_version\x18\x02 \x01(\x04R\vseenVersion\x12\x1d\n" +
+	"\n" +
+	"seen_index\x18\x03 \x01(\x04R\tseenIndex\x12\x15\n" +
+	"\x06age_us\x18\x04 \x01(\x03R\x05ageUs\"x\n" +
 	"\n" +
 	"Comparison\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
@@ -3452,7 +3867,7 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x04done\x18\x03 \x01(\bR\x04done\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
 	"\aresults\x18\x05 \x03(\v2\x14.ostraka.v1.OpResultR\aresults\x12\x16\n" +
-	"\x06failed\x18\x06 \x01(\rR\x06failed\"\x8e\x05\n" +
+	"\x06failed\x18\x06 \x01(\rR\x06failed\"\xec\x05\n" +
 	"\x02Op\x12*\n" +
 	"\x03get\x18\x01 \x01(\v2\x16.ostraka.v1.GetRequestH\x00R\x03get\x12*\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x16.ostraka.v1.TTLRequestH\x00R\x03ttl\x12*\n" +
@@ -3466,8 +3881,10 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x05touch\x18\n" +
 	" \x01(\v2\x18.ostraka.v1.TouchRequestH\x00R\x05touch\x123\n" +
 	"\x06atomic\x18\v \x01(\v2\x19.ostraka.v1.AtomicRequestH\x00R\x06atomic\x126\n" +
-	"\arestore\x18\f \x01(\v2\x1a.ostraka.v1.RestoreRequestH\x00R\arestoreB\x04\n" +
-	"\x02op\"\xd5\x05\n" +
+	"\arestore\x18\f \x01(\v2\x1a.ostraka.v1.RestoreRequestH\x00R\arestore\x12*\n" +
+	"\x03run\x18\r \x01(\v2\x16.ostraka.v1.RunRequestH\x00R\x03run\x120\n" +
+	"\x05query\x18\x0e \x01(\v2\x18.ostraka.v1.QueryRequestH\x00R\x05queryB\x04\n" +
+	"\x02op\"\xb5\x06\n" +
 	"\bOpResult\x12+\n" +
 	"\x03get\x18\x01 \x01(\v2\x17.ostraka.v1.GetResponseH\x00R\x03get\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x17.ostraka.v1.TTLResponseH\x00R\x03ttl\x12+\n" +
@@ -3481,7 +3898,9 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x05touch\x18\n" +
 	" \x01(\v2\x19.ostraka.v1.TouchResponseH\x00R\x05touch\x124\n" +
 	"\x06atomic\x18\v \x01(\v2\x1a.ostraka.v1.AtomicResponseH\x00R\x06atomic\x127\n" +
-	"\arestore\x18\f \x01(\v2\x1b.ostraka.v1.RestoreResponseH\x00R\arestore\x12/\n" +
+	"\arestore\x18\f \x01(\v2\x1b.ostraka.v1.RestoreResponseH\x00R\arestore\x12+\n" +
+	"\x03run\x18\r \x01(\v2\x17.ostraka.v1.RunResponseH\x00R\x03run\x121\n" +
+	"\x05query\x18\x0e \x01(\v2\x19.ostraka.v1.QueryResponseH\x00R\x05query\x12/\n" +
 	"\x05error\x18\x0f \x01(\v2\x17.ostraka.v1.ErrorDetailH\x00R\x05errorB\b\n" +
 	"\x06result\"\\\n" +
 	"\fBatchRequest\x12*\n" +
@@ -3518,12 +3937,14 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x0eat_least_index\x18\v \x01(\x04R\fatLeastIndex\x12\x1c\n" +
 	"\n" +
 	"max_age_us\x18\f \x01(\x03R\bmaxAgeUsB\x10\n" +
-	"\x0e_slots_version\"u\n" +
+	"\x0e_slots_version\"\xa1\x01\n" +
 	"\x04Item\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x15\n" +
-	"\x06ttl_ms\x18\x04 \x01(\x03R\x05ttlMs\x12\x14\n" +
+	"\x06ttl_ms\x18\x04 \x01(\x03R\x05ttlMs\x12\x12\n" +
+	"\x04type\x18\x05 \x01(\tR\x04type\x12\x16\n" +
+	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x14\n" +
 	"\x05lease\x18Z \x01(\fR\x05lease\"\xbb\x01\n" +
 	"\fScanResponse\x12&\n" +
 	"\x05items\x18\x01 \x03(\v2\x10.ostraka.v1.ItemR\x05items\x12\x16\n" +
@@ -3555,7 +3976,10 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x04Scan\x12\x17.ostraka.v1.ScanRequest\x1a\x18.ostraka.v1.ScanResponse\x12A\n" +
 	"\bScanView\x12\x17.ostraka.v1.ScanRequest\x1a\x18.ostraka.v1.ScanResponse(\x010\x01\x12E\n" +
 	"\bPosition\x12\x1b.ostraka.v1.PositionRequest\x1a\x1c.ostraka.v1.PositionResponse\x12@\n" +
-	"\x05Watch\x12\x18.ostraka.v1.WatchRequest\x1a\x19.ostraka.v1.WatchResponse(\x010\x01B/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
+	"\x05Watch\x12\x18.ostraka.v1.WatchRequest\x1a\x19.ostraka.v1.WatchResponse(\x010\x012\x80\x01\n" +
+	"\bCommands\x126\n" +
+	"\x03Run\x12\x16.ostraka.v1.RunRequest\x1a\x17.ostraka.v1.RunResponse\x12<\n" +
+	"\x05Query\x12\x18.ostraka.v1.QueryRequest\x1a\x19.ostraka.v1.QueryResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
 var (
 	file_ostraka_v1_kv_proto_rawDescOnce sync.Once
@@ -3570,7 +3994,7 @@ func file_ostraka_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_ostraka_v1_kv_proto_goTypes = []any{
 	(ReadLevel)(0),                // 0: ostraka.v1.ReadLevel
 	(*Header)(nil),                // 1: ostraka.v1.Header
@@ -3598,25 +4022,29 @@ var file_ostraka_v1_kv_proto_goTypes = []any{
 	(*TouchResponse)(nil),         // 23: ostraka.v1.TouchResponse
 	(*RestoreRequest)(nil),        // 24: ostraka.v1.RestoreRequest
 	(*RestoreResponse)(nil),       // 25: ostraka.v1.RestoreResponse
-	(*Comparison)(nil),            // 26: ostraka.v1.Comparison
-	(*AtomicRequest)(nil),         // 27: ostraka.v1.AtomicRequest
-	(*AtomicResponse)(nil),        // 28: ostraka.v1.AtomicResponse
-	(*Op)(nil),                    // 29: ostraka.v1.Op
-	(*OpResult)(nil),              // 30: ostraka.v1.OpResult
-	(*BatchRequest)(nil),          // 31: ostraka.v1.BatchRequest
-	(*BatchResponse)(nil),         // 32: ostraka.v1.BatchResponse
-	(*PipelineRequest)(nil),       // 33: ostraka.v1.PipelineRequest
-	(*PipelineCall)(nil),          // 34: ostraka.v1.PipelineCall
-	(*PipelineResponse)(nil),      // 35: ostraka.v1.PipelineResponse
-	(*PipelineAnswer)(nil),        // 36: ostraka.v1.PipelineAnswer
-	(*ScanRequest)(nil),           // 37: ostraka.v1.ScanRequest
-	(*Item)(nil),                  // 38: ostraka.v1.Item
-	(*ScanResponse)(nil),          // 39: ostraka.v1.ScanResponse
-	(*ErrorDetail)(nil),           // 40: ostraka.v1.ErrorDetail
-	(*PositionRequest)(nil),       // 41: ostraka.v1.PositionRequest
-	(*WatchRequest)(nil),          // 42: ostraka.v1.WatchRequest
-	(*PositionResponse)(nil),      // 43: ostraka.v1.PositionResponse
-	(*WatchResponse)(nil),         // 44: ostraka.v1.WatchResponse
+	(*RunRequest)(nil),            // 26: ostraka.v1.RunRequest
+	(*RunResponse)(nil),           // 27: ostraka.v1.RunResponse
+	(*QueryRequest)(nil),          // 28: ostraka.v1.QueryRequest
+	(*QueryResponse)(nil),         // 29: ostraka.v1.QueryResponse
+	(*Comparison)(nil),            // 30: ostraka.v1.Comparison
+	(*AtomicRequest)(nil),         // 31: ostraka.v1.AtomicRequest
+	(*AtomicResponse)(nil),        // 32: ostraka.v1.AtomicResponse
+	(*Op)(nil),                    // 33: ostraka.v1.Op
+	(*OpResult)(nil),              // 34: ostraka.v1.OpResult
+	(*BatchRequest)(nil),          // 35: ostraka.v1.BatchRequest
+	(*BatchResponse)(nil),         // 36: ostraka.v1.BatchResponse
+	(*PipelineRequest)(nil),       // 37: ostraka.v1.PipelineRequest
+	(*PipelineCall)(nil),          // 38: ostraka.v1.PipelineCall
+	(*PipelineResponse)(nil),      // 39: ostraka.v1.PipelineResponse
+	(*PipelineAnswer)(nil),        // 40: ostraka.v1.PipelineAnswer
+	(*ScanRequest)(nil),           // 41: ostraka.v1.ScanRequest
+	(*Item)(nil),                  // 42: ostraka.v1.Item
+	(*ScanResponse)(nil),          // 43: ostraka.v1.ScanResponse
+	(*ErrorDetail)(nil),           // 44: ostraka.v1.ErrorDetail
+	(*PositionRequest)(nil),       // 45: ostraka.v1.PositionRequest
+	(*WatchRequest)(nil),          // 46: ostraka.v1.WatchRequest
+	(*PositionResponse)(nil),      // 47: ostraka.v1.PositionResponse
+	(*WatchResponse)(nil),         // 48: ostraka.v1.WatchResponse
 }
 var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	1,  // 0: ostraka.v1.GetRequest.header:type_name -> ostraka.v1.Header
@@ -3636,86 +4064,97 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	1,  // 14: ostraka.v1.PersistRequest.header:type_name -> ostraka.v1.Header
 	1,  // 15: ostraka.v1.TouchRequest.header:type_name -> ostraka.v1.Header
 	1,  // 16: ostraka.v1.RestoreRequest.header:type_name -> ostraka.v1.Header
-	1,  // 17: ostraka.v1.AtomicRequest.header:type_name -> ostraka.v1.Header
-	26, // 18: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
-	29, // 19: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
-	29, // 20: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
-	30, // 21: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
-	2,  // 22: ostraka.v1.Op.get:type_name -> ostraka.v1.GetRequest
-	4,  // 23: ostraka.v1.Op.ttl:type_name -> ostraka.v1.TTLRequest
-	7,  // 24: ostraka.v1.Op.set:type_name -> ostraka.v1.SetRequest
-	10, // 25: ostraka.v1.Op.delete:type_name -> ostraka.v1.DeleteRequest
-	12, // 26: ostraka.v1.Op.compare_and_set:type_name -> ostraka.v1.CompareAndSetRequest
-	14, // 27: ostraka.v1.Op.increment:type_name -> ostraka.v1.IncrementRequest
-	16, // 28: ostraka.v1.Op.append:type_name -> ostraka.v1.AppendRequest
-	18, // 29: ostraka.v1.Op.expire:type_name -> ostraka.v1.ExpireRequest
-	20, // 30: ostraka.v1.Op.persist:type_name -> ostraka.v1.PersistRequest
-	22, // 31: ostraka.v1.Op.touch:type_name -> ostraka.v1.TouchRequest
-	27, // 32: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
-	24, // 33: ostraka.v1.Op.restore:type_name -> ostraka.v1.RestoreRequest
-	3,  // 34: ostraka.v1.OpResult.get:type_name -> ostraka.v1.GetResponse
-	5,  // 35: ostraka.v1.OpResult.ttl:type_name -> ostraka.v1.TTLResponse
-	9,  // 36: ostraka.v1.OpResult.set:type_name -> ostraka.v1.SetResponse
-	11, // 37: ostraka.v1.OpResult.delete:type_name -> ostraka.v1.DeleteResponse
-	13, // 38: ostraka.v1.OpResult.compare_and_set:type_name -> ostraka.v1.CompareAndSetResponse
-	15, // 39: ostraka.v1.OpResult.increment:type_name -> ostraka.v1.IncrementResponse
-	17, // 40: ostraka.v1.OpResult.append:type_name -> ostraka.v1.AppendResponse
-	19, // 41: ostraka.v1.OpResult.expire:type_name -> ostraka.v1.ExpireResponse
-	21, // 42: ostraka.v1.OpResult.persist:type_name -> ostraka.v1.PersistResponse
-	23, // 43: ostraka.v1.OpResult.touch:type_name -> ostraka.v1.TouchResponse
-	28, // 44: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
-	25, // 45: ostraka.v1.OpResult.restore:type_name -> ostraka.v1.RestoreResponse
-	40, // 46: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
-	1,  // 47: ostraka.v1.BatchRequest.header:type_name -> ostraka.v1.Header
-	29, // 48: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
-	30, // 49: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
-	1,  // 50: ostraka.v1.PipelineRequest.header:type_name -> ostraka.v1.Header
-	34, // 51: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
-	29, // 52: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
-	36, // 53: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
-	30, // 54: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
-	1,  // 55: ostraka.v1.ScanRequest.header:type_name -> ostraka.v1.Header
-	0,  // 56: ostraka.v1.ScanRequest.level:type_name -> ostraka.v1.ReadLevel
-	38, // 57: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
-	2,  // 58: ostraka.v1.KV.Get:input_type -> ostraka.v1.GetRequest
-	4,  // 59: ostraka.v1.KV.TTL:input_type -> ostraka.v1.TTLRequest
-	7,  // 60: ostraka.v1.KV.Set:input_type -> ostraka.v1.SetRequest
-	10, // 61: ostraka.v1.KV.Delete:input_type -> ostraka.v1.DeleteRequest
-	12, // 62: ostraka.v1.KV.CompareAndSet:input_type -> ostraka.v1.CompareAndSetRequest
-	14, // 63: ostraka.v1.KV.Increment:input_type -> ostraka.v1.IncrementRequest
-	16, // 64: ostraka.v1.KV.Append:input_type -> ostraka.v1.AppendRequest
-	18, // 65: ostraka.v1.KV.Expire:input_type -> ostraka.v1.ExpireRequest
-	20, // 66: ostraka.v1.KV.Persist:input_type -> ostraka.v1.PersistRequest
-	22, // 67: ostraka.v1.KV.Touch:input_type -> ostraka.v1.TouchRequest
-	31, // 68: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
-	27, // 69: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
-	33, // 70: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
-	37, // 71: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
-	37, // 72: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
-	41, // 73: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
-	42, // 74: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
-	3,  // 75: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
-	5,  // 76: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
-	9,  // 77: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
-	11, // 78: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
-	13, // 79: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
-	15, // 80: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
-	17, // 81: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
-	19, // 82: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
-	21, // 83: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
-	23, // 84: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
-	32, // 85: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
-	28, // 86: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
-	35, // 87: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
-	39, // 88: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
-	39, // 89: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
-	43, // 90: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
-	44, // 91: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
-	75, // [75:92] is the sub-list for method output_type
-	58, // [58:75] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	1,  // 17: ostraka.v1.RunRequest.header:type_name -> ostraka.v1.Header
+	1,  // 18: ostraka.v1.QueryRequest.header:type_name -> ostraka.v1.Header
+	0,  // 19: ostraka.v1.QueryRequest.level:type_name -> ostraka.v1.ReadLevel
+	1,  // 20: ostraka.v1.AtomicRequest.header:type_name -> ostraka.v1.Header
+	30, // 21: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
+	33, // 22: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
+	33, // 23: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
+	34, // 24: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
+	2,  // 25: ostraka.v1.Op.get:type_name -> ostraka.v1.GetRequest
+	4,  // 26: ostraka.v1.Op.ttl:type_name -> ostraka.v1.TTLRequest
+	7,  // 27: ostraka.v1.Op.set:type_name -> ostraka.v1.SetRequest
+	10, // 28: ostraka.v1.Op.delete:type_name -> ostraka.v1.DeleteRequest
+	12, // 29: ostraka.v1.Op.compare_and_set:type_name -> ostraka.v1.CompareAndSetRequest
+	14, // 30: ostraka.v1.Op.increment:type_name -> ostraka.v1.IncrementRequest
+	16, // 31: ostraka.v1.Op.append:type_name -> ostraka.v1.AppendRequest
+	18, // 32: ostraka.v1.Op.expire:type_name -> ostraka.v1.ExpireRequest
+	20, // 33: ostraka.v1.Op.persist:type_name -> ostraka.v1.PersistRequest
+	22, // 34: ostraka.v1.Op.touch:type_name -> ostraka.v1.TouchRequest
+	31, // 35: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
+	24, // 36: ostraka.v1.Op.restore:type_name -> ostraka.v1.RestoreRequest
+	26, // 37: ostraka.v1.Op.run:type_name -> ostraka.v1.RunRequest
+	28, // 38: ostraka.v1.Op.query:type_name -> ostraka.v1.QueryRequest
+	3,  // 39: ostraka.v1.OpResult.get:type_name -> ostraka.v1.GetResponse
+	5,  // 40: ostraka.v1.OpResult.ttl:type_name -> ostraka.v1.TTLResponse
+	9,  // 41: ostraka.v1.OpResult.set:type_name -> ostraka.v1.SetResponse
+	11, // 42: ostraka.v1.OpResult.delete:type_name -> ostraka.v1.DeleteResponse
+	13, // 43: ostraka.v1.OpResult.compare_and_set:type_name -> ostraka.v1.CompareAndSetResponse
+	15, // 44: ostraka.v1.OpResult.increment:type_name -> ostraka.v1.IncrementResponse
+	17, // 45: ostraka.v1.OpResult.append:type_name -> ostraka.v1.AppendResponse
+	19, // 46: ostraka.v1.OpResult.expire:type_name -> ostraka.v1.ExpireResponse
+	21, // 47: ostraka.v1.OpResult.persist:type_name -> ostraka.v1.PersistResponse
+	23, // 48: ostraka.v1.OpResult.touch:type_name -> ostraka.v1.TouchResponse
+	32, // 49: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
+	25, // 50: ostraka.v1.OpResult.restore:type_name -> ostraka.v1.RestoreResponse
+	27, // 51: ostraka.v1.OpResult.run:type_name -> ostraka.v1.RunResponse
+	29, // 52: ostraka.v1.OpResult.query:type_name -> ostraka.v1.QueryResponse
+	44, // 53: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
+	1,  // 54: ostraka.v1.BatchRequest.header:type_name -> ostraka.v1.Header
+	33, // 55: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
+	34, // 56: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
+	1,  // 57: ostraka.v1.PipelineRequest.header:type_name -> ostraka.v1.Header
+	38, // 58: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
+	33, // 59: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
+	40, // 60: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
+	34, // 61: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
+	1,  // 62: ostraka.v1.ScanRequest.header:type_name -> ostraka.v1.Header
+	0,  // 63: ostraka.v1.ScanRequest.level:type_name -> ostraka.v1.ReadLevel
+	42, // 64: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
+	2,  // 65: ostraka.v1.KV.Get:input_type -> ostraka.v1.GetRequest
+	4,  // 66: ostraka.v1.KV.TTL:input_type -> ostraka.v1.TTLRequest
+	7,  // 67: ostraka.v1.KV.Set:input_type -> ostraka.v1.SetRequest
+	10, // 68: ostraka.v1.KV.Delete:input_type -> ostraka.v1.DeleteRequest
+	12, // 69: ostraka.v1.KV.CompareAndSet:input_type -> ostraka.v1.CompareAndSetRequest
+	14, // 70: ostraka.v1.KV.Increment:input_type -> ostraka.v1.IncrementRequest
+	16, // 71: ostraka.v1.KV.Append:input_type -> ostraka.v1.AppendRequest
+	18, // 72: ostraka.v1.KV.Expire:input_type -> ostraka.v1.ExpireRequest
+	20, // 73: ostraka.v1.KV.Persist:input_type -> ostraka.v1.PersistRequest
+	22, // 74: ostraka.v1.KV.Touch:input_type -> ostraka.v1.TouchRequest
+	35, // 75: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
+	31, // 76: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
+	37, // 77: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
+	41, // 78: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
+	41, // 79: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
+	45, // 80: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
+	46, // 81: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
+	26, // 82: ostraka.v1.Commands.Run:input_type -> ostraka.v1.RunRequest
+	28, // 83: ostraka.v1.Commands.Query:input_type -> ostraka.v1.QueryRequest
+	3,  // 84: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
+	5,  // 85: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
+	9,  // 86: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
+	11, // 87: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
+	13, // 88: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
+	15, // 89: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
+	17, // 90: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
+	19, // 91: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
+	21, // 92: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
+	23, // 93: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
+	36, // 94: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
+	32, // 95: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
+	39, // 96: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
+	43, // 97: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
+	43, // 98: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
+	47, // 99: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
+	48, // 100: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
+	27, // 101: ostraka.v1.Commands.Run:output_type -> ostraka.v1.RunResponse
+	29, // 102: ostraka.v1.Commands.Query:output_type -> ostraka.v1.QueryResponse
+	84, // [84:103] is the sub-list for method output_type
+	65, // [65:84] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_kv_proto_init() }
@@ -3730,12 +4169,12 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Condition_IfExists)(nil),
 		(*Condition_IfVersion)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
 		(*Comparison_Exists)(nil),
 		(*Comparison_Version)(nil),
 		(*Comparison_Value)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
 		(*Op_Get)(nil),
 		(*Op_Ttl)(nil),
 		(*Op_Set)(nil),
@@ -3748,8 +4187,10 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Op_Touch)(nil),
 		(*Op_Atomic)(nil),
 		(*Op_Restore)(nil),
+		(*Op_Run)(nil),
+		(*Op_Query)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[33].OneofWrappers = []any{
 		(*OpResult_Get)(nil),
 		(*OpResult_Ttl)(nil),
 		(*OpResult_Set)(nil),
@@ -3762,18 +4203,20 @@ func file_ostraka_v1_kv_proto_init() {
 		(*OpResult_Touch)(nil),
 		(*OpResult_Atomic)(nil),
 		(*OpResult_Restore)(nil),
+		(*OpResult_Run)(nil),
+		(*OpResult_Query)(nil),
 		(*OpResult_Error)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[36].OneofWrappers = []any{}
+	file_ostraka_v1_kv_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_kv_proto_rawDesc), len(file_ostraka_v1_kv_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   43,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_ostraka_v1_kv_proto_goTypes,
 		DependencyIndexes: file_ostraka_v1_kv_proto_depIdxs,

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// pipeline.go names fields by hand. These tests take the fields from the descriptors instead, so they fail for a field
-// that is added to kv.proto and not to pipeline.go.
+// The pipeline's codec names fields by hand. These tests take the fields from the descriptors instead, so they fail for
+// a field that is added to kv.proto and not to the codec.
 
 // eachField calls yield once for every field below m, down to a depth, with only that field set to a value that is not
 // the default. Fields that lead to it are present, and otherwise empty.
@@ -132,6 +132,12 @@ func appendByHand(t *testing.T, b []byte, answer *PipelineAnswer) []byte {
 	}
 	if set := answer.Result.GetSet(); set != nil && set.Previous == nil {
 		return AppendSetAnswer(b, answer.Number, set.Done, set.Version)
+	}
+	if run := answer.Result.GetRun(); run != nil {
+		return AppendRunAnswer(b, answer.Number, run.Replies, run.Version)
+	}
+	if query := answer.Result.GetQuery(); query != nil {
+		return AppendQueryAnswer(b, answer.Number, query)
 	}
 	b, err := AppendAnswer(b, answer.Number, answer.Result)
 	if err != nil {

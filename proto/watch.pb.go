@@ -353,7 +353,7 @@ type WatchCreate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Chosen by the client. Must not be reused on a stream.
 	Watch uint64 `protobuf:"varint,1,opt,name=watch,proto3" json:"watch,omitempty"`
-	// Keys in [start, end); an empty end has no bound.
+	// Keys in [start, end); an empty end has no bound. Reserved keys are left out unless start is one.
 	Start []byte `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End   []byte `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	// Changes after this position are sent. A replica that has not reached it first catches up with its leader. If
@@ -364,6 +364,9 @@ type WatchCreate struct {
 	Previous bool `protobuf:"varint,5,opt,name=previous,proto3" json:"previous,omitempty"`
 	// Initial credit in bytes; see WatchCredit. Must not be negative. For a watch of the whole cluster, 0 means no limit.
 	Credit int64 `protobuf:"varint,6,opt,name=credit,proto3" json:"credit,omitempty"`
+	// Send the changes as they are stored, for a backup: with reserved keys, and with the head of a collection as its
+	// value. Needs the right to read all keys.
+	Stored bool `protobuf:"varint,7,opt,name=stored,proto3" json:"stored,omitempty"`
 	// Leave out the new values. Older builds send them anyway.
 	WithoutValues bool `protobuf:"varint,80,opt,name=without_values,json=withoutValues,proto3" json:"without_values,omitempty"`
 	// For a watch of the whole cluster: resume after this token. Empty: start now.
@@ -446,6 +449,13 @@ func (x *WatchCreate) GetCredit() int64 {
 		return x.Credit
 	}
 	return 0
+}
+
+func (x *WatchCreate) GetStored() bool {
+	if x != nil {
+		return x.Stored
+	}
+	return false
 }
 
 func (x *WatchCreate) GetWithoutValues() bool {
@@ -666,7 +676,9 @@ type Change struct {
 	// The lease that the key is attached to after a set.
 	Lease []byte `protobuf:"bytes,11,opt,name=lease,proto3" json:"lease,omitempty"`
 	// time_ms by the wall clock, from which shard time can differ. Older builds send neither this nor lease.
-	WallTimeMs    int64 `protobuf:"varint,12,opt,name=wall_time_ms,json=wallTimeMs,proto3" json:"wall_time_ms,omitempty"`
+	WallTimeMs int64 `protobuf:"varint,12,opt,name=wall_time_ms,json=wallTimeMs,proto3" json:"wall_time_ms,omitempty"`
+	// The type of the collection that a set left; see Item.type. A collection is sent neither as value nor as previous.
+	Type          string `protobuf:"bytes,13,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -783,6 +795,13 @@ func (x *Change) GetWallTimeMs() int64 {
 		return x.WallTimeMs
 	}
 	return 0
+}
+
+func (x *Change) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
 }
 
 // SlotMarker is the point in a shard's changes at which slots moved. Each move leaves one marker in either shard.
@@ -1024,14 +1043,15 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\x06create\x18\x02 \x03(\v2\x17.ostraka.v1.WatchCreateR\x06create\x12\x16\n" +
 	"\x06cancel\x18\x03 \x03(\x04R\x06cancel\x12/\n" +
 	"\x06credit\x18\x04 \x03(\v2\x17.ostraka.v1.WatchCreditR\x06credit\x12*\n" +
-	"\x05await\x18P \x01(\v2\x14.ostraka.v1.PositionR\x05await\"\x91\x02\n" +
+	"\x05await\x18P \x01(\v2\x14.ostraka.v1.PositionR\x05await\"\xa9\x02\n" +
 	"\vWatchCreate\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\fR\x03end\x12,\n" +
 	"\x06behind\x18\x04 \x01(\v2\x14.ostraka.v1.PositionR\x06behind\x12\x1a\n" +
 	"\bprevious\x18\x05 \x01(\bR\bprevious\x12\x16\n" +
-	"\x06credit\x18\x06 \x01(\x03R\x06credit\x12%\n" +
+	"\x06credit\x18\x06 \x01(\x03R\x06credit\x12\x16\n" +
+	"\x06stored\x18\a \x01(\bR\x06stored\x12%\n" +
 	"\x0ewithout_values\x18P \x01(\bR\rwithoutValues\x12!\n" +
 	"\fresume_token\x18d \x01(\tR\vresumeToken\x12\x18\n" +
 	"\amarkers\x18x \x01(\bR\amarkers\"9\n" +
@@ -1045,7 +1065,7 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	"\fWatchChanges\x12\x14\n" +
 	"\x05watch\x18\x01 \x01(\x04R\x05watch\x12,\n" +
 	"\achanges\x18\x02 \x03(\v2\x12.ostraka.v1.ChangeR\achanges\x12\x14\n" +
-	"\x05token\x18d \x01(\tR\x05token\"\x87\x03\n" +
+	"\x05token\x18d \x01(\tR\x05token\"\x9b\x03\n" +
 	"\x06Change\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.ostraka.v1.ChangeKindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
@@ -1060,7 +1080,8 @@ const file_ostraka_v1_watch_proto_rawDesc = "" +
 	" \x01(\v2\x16.ostraka.v1.SlotMarkerR\x06marker\x12\x14\n" +
 	"\x05lease\x18\v \x01(\fR\x05lease\x12 \n" +
 	"\fwall_time_ms\x18\f \x01(\x03R\n" +
-	"wallTimeMs\"\x8c\x01\n" +
+	"wallTimeMs\x12\x12\n" +
+	"\x04type\x18\r \x01(\tR\x04type\"\x8c\x01\n" +
 	"\n" +
 	"SlotMarker\x12\x18\n" +
 	"\aarrived\x18\x01 \x01(\bR\aarrived\x12\x12\n" +

@@ -12,6 +12,10 @@ import (
 // ErrMalformed is returned for bytes that are not an encoded Program or Rights.
 var ErrMalformed = errors.New("malformed Redis program")
 
+// ErrCrossSlot is the reply to a command or transaction whose keys are not all on one shard.
+const ErrCrossSlot resp.Error = "CROSSSLOT Keys in request are on different shards: " +
+	"give them one {hash tag}, or use a database above 0"
+
 // Program is commands that one shard runs in order. It is stored in the log:
 //
 //	database  protocol  atomic  watches  {database  key length  key  version}…  commands
