@@ -48,6 +48,8 @@ var (
 	ErrInvalid = errors.New("invalid argument")
 	// ErrNotInteger means that Increment found a value that is not a decimal int64.
 	ErrNotInteger = errors.New("value is not an integer")
+	// ErrWrongType means that the operation needs a value, but the key holds a collection. Use [Client.Do].
+	ErrWrongType = errors.New("wrong type")
 	// ErrOverflow means that the result of Increment would not fit an int64.
 	ErrOverflow = errors.New("integer overflow")
 	// ErrAlreadyMember means that Bootstrap found a node that belongs to another cluster, or to another bootstrap.
@@ -260,6 +262,7 @@ var reasons = map[ostrakapb.Reason]struct {
 	ostrakapb.Reason_REASON_INVALID:          {remedy: giveUp, build: invalidError},
 	ostrakapb.Reason_REASON_NOT_INTEGER:      {err: ErrNotInteger, remedy: giveUp},
 	ostrakapb.Reason_REASON_OVERFLOW:         {err: ErrOverflow, remedy: giveUp},
+	ostrakapb.Reason_REASON_WRONG_TYPE:       {err: ErrWrongType, remedy: giveUp},
 	ostrakapb.Reason_REASON_ALREADY_MEMBER:   {err: ErrAlreadyMember, remedy: giveUp},
 	ostrakapb.Reason_REASON_WRONG_CLUSTER:    {err: ErrWrongCluster, remedy: verifyCluster},
 	ostrakapb.Reason_REASON_DEADLINE:         {err: ErrUnavailable, remedy: waitThere},

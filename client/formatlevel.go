@@ -11,6 +11,7 @@ const (
 	batchesLevel  = 3
 	leasesLevel   = 3
 	restoreLevel  = 4
+	commandsLevel = 4
 )
 
 // heardOfLevel notes the cluster's format level. It never goes back, though a node that is behind may tell less.

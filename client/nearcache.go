@@ -125,6 +125,15 @@ func (n *nearCaches) wrote(id shard.ID, key []byte, version uint64) {
 	}
 }
 
+// wroteAny is told of an acknowledged write that may have changed any key of a shard.
+func (n *nearCaches) wroteAny(id shard.ID) {
+	for _, cache := range n.all {
+		if s := cache.shard(id); s != nil {
+			s.wrote(nil, 0)
+		}
+	}
+}
+
 // of returns the cache for a key; nil: there is none.
 func (n *nearCaches) of(key []byte) *nearCache {
 	for _, cache := range n.all {
@@ -180,7 +189,7 @@ func (n *nearCache) run() {
 
 // follow keeps the cache true by a watch, and returns what ended that.
 func (n *nearCache) follow() error {
-	w, err := n.c.newWatch(n.c.ctx, n.keys, &watchOptions{buffer: DefaultWatchBuffer})
+	w, err := n.c.newWatch(n.c.ctx, n.keys, &watchOptions{buffer: DefaultWatchBuffer, withoutValues: true})
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/shard"
@@ -15,7 +14,7 @@ import (
 
 // operation declares one kind of ostrakapb.Op. Retries, batches and the near cache read the declaration and know no
 // kind by name, so an operation is added in one place: its declaration, its [Op] constructor and its method stand
-// together in read.go or write.go. TestEveryOperationIsDeclared compares the declarations with the proto file.
+// together in read.go, write.go or commands.go. TestEveryOperationIsDeclared compares them with the proto file.
 type operation struct {
 	name  string
 	write bool
@@ -96,7 +95,7 @@ func (op *Op) payload(h *ostrakapb.Header) keyPayload {
 		headerField: op.header, bytes: op.bytes()}
 }
 
-// invokeUnary runs an operation by the KV method that takes its request. Large operations go this way, and all to a
+// invokeUnary runs an operation by the unary method that takes its request. Large operations go this way, and all to a
 // node without the Pipeline stream. The method and the result's field are found by their message types.
 func invokeUnary(ctx context.Context, conn grpc.ClientConnInterface, op *ostrakapb.Op) (*ostrakapb.OpResult, error) {
 	message, result := op.ProtoReflect(), new(ostrakapb.OpResult)
@@ -104,24 +103,12 @@ func invokeUnary(ctx context.Context, conn grpc.ClientConnInterface, op *ostraka
 	if requestField == nil {
 		return nil, status.Error(codes.Unimplemented, "the operation is of no known kind")
 	}
-	method := unaryMethod(requestField.Message())
+	method, path := ostrakapb.UnaryMethod(requestField.Message())
 	resultField := result.ProtoReflect().Descriptor().Fields().ByName(requestField.Name())
 	if method == nil || resultField == nil || resultField.Message() != method.Output() {
 		return nil, status.Errorf(codes.Unimplemented, "operation %s has no unary method", requestField.Name())
 	}
 	request := message.Get(requestField).Message().Interface()
 	response := result.ProtoReflect().Mutable(resultField).Message().Interface()
-	path := "/" + string(method.Parent().FullName()) + "/" + string(method.Name())
 	return result, conn.Invoke(ctx, path, request, response)
-}
-
-// unaryMethod returns the unary method of KV that takes a request; nil: there is none.
-func unaryMethod(request protoreflect.MessageDescriptor) protoreflect.MethodDescriptor {
-	methods := ostrakapb.File_ostraka_v1_kv_proto.Services().ByName("KV").Methods()
-	for i := range methods.Len() {
-		if m := methods.Get(i); m.Input() == request && !m.IsStreamingClient() && !m.IsStreamingServer() {
-			return m
-		}
-	}
-	return nil
 }

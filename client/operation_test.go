@@ -41,10 +41,10 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			method := strings.TrimSuffix(string(field.Message().Name()), "Request")
 			if method == "Restore" { // it has no unary method
 				result = &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Restore{Restore: &ostrakapb.RestoreResponse{}}}
-			} else if err != nil || conn.method != "/ostraka.v1.KV/"+method {
+			} else if err != nil || !strings.HasSuffix(conn.method, "/"+method) {
 				t.Fatalf("as a unary RPC: %q, %v", conn.method, err)
 			}
-			if _, ok := reflect.TypeFor[*Client]().MethodByName(method); !ok {
+			if _, ok := reflect.TypeFor[*Client]().MethodByName(method); !ok && method != "Query" { // Run sends it
 				t.Errorf("Client has no method %s", method)
 			}
 			declared := slices.DeleteFunc(slices.Clone(operations),
@@ -56,7 +56,7 @@ func TestEveryOperationIsDeclared(t *testing.T) {
 			if want := strings.ReplaceAll(string(field.Name()), "_", "-"); op.name != want {
 				t.Errorf("named %q, want %q", op.name, want)
 			}
-			if op.inBatch == nil && op != ttlOp && op != atomicOp && op != restoreOp { // nodes take these in no batch
+			if op.inBatch == nil && !slices.Contains([]*operation{ttlOp, atomicOp, restoreOp, runOp, queryOp}, op) {
 				t.Error("it cannot be part of a batch")
 			}
 			results := result.ProtoReflect()

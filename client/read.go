@@ -52,8 +52,8 @@ func Get(key []byte) Op {
 
 // Get reads a key. The read is linearizable unless an option says otherwise.
 //
-// Errors: [ErrNotFound], with Value.State set; [ErrUnavailable], [ErrLimit], [ErrInvalid]; [ErrTooOld] with [OrFail]
-// or [AtLeast].
+// Errors: [ErrNotFound], with Value.State set; [ErrWrongType], [ErrUnavailable], [ErrLimit], [ErrInvalid]; [ErrTooOld]
+// with [OrFail] or [AtLeast].
 func (c *Client) Get(ctx context.Context, key []byte, opts ...ReadOption) (Value, error) {
 	o := newReadOptions(opts)
 	demand, err := c.demandOf(o)
@@ -92,8 +92,11 @@ type KeyInfo struct {
 	// TTL is the remaining time to live; 0 means no expiry.
 	TTL     time.Duration
 	Version uint64
-	// Size is the length of the value in bytes.
+	// Size is the length of the value in bytes; 0 for a collection.
 	Size int64
+	// Type and Length are as in [Item].
+	Type   string
+	Length int64
 	State
 }
 
@@ -122,5 +125,5 @@ func (c *Client) TTL(ctx context.Context, key []byte, opts ...ReadOption) (KeyIn
 		return KeyInfo{State: state}, ErrNotFound
 	}
 	return KeyInfo{TTL: fromMillis(resp.GetTtlMs()), Version: resp.GetVersion(), Size: resp.GetValueSize(),
-		State: state}, nil
+		Type: resp.GetType(), Length: resp.GetLength(), State: state}, nil
 }

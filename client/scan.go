@@ -28,8 +28,12 @@ const (
 // Item is a key returned by [Client.Scan].
 type Item struct {
 	Key []byte
-	// Value is nil with KeysOnly.
-	Value   []byte
+	// Value is nil with KeysOnly, and for a collection.
+	Value []byte
+	// Type is "list", "set", "zset", "hash" or "stream" for a collection, and Length the number of its members. Both
+	// are zero for a key with a value.
+	Type    string
+	Length  int64
 	Version uint64
 	// TTL is the time to live that was left when the page was read; 0 means no expiry.
 	TTL time.Duration
@@ -346,7 +350,8 @@ func (h *head) pop() Item {
 	first := h.page[0]
 	h.page[0] = nil // let the value go, the page may live long
 	h.page = h.page[1:]
-	return Item{Key: first.GetKey(), Value: first.GetValue(), Version: first.GetVersion(), TTL: fromMillis(first.GetTtlMs()), Lease: first.GetLease(), State: h.state}
+	return Item{Key: first.GetKey(), Value: first.GetValue(), Type: first.GetType(), Length: first.GetLength(),
+		Version: first.GetVersion(), TTL: fromMillis(first.GetTtlMs()), Lease: first.GetLease(), State: h.state}
 }
 
 // heads is a heap.Interface, the lowest key first. None of them is empty.

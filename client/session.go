@@ -187,8 +187,14 @@ func (w *writeID) judge(f *failure) {
 			w.maybeDone = w.maybeDone || !w.asks
 			f.remedy = goElsewhere
 		}
-	case f.remedy == giveUp && w.maybeDone && !errors.Is(f.err, ErrNotInteger) && !errors.Is(f.err, ErrOverflow) && !errors.Is(f.err, ErrLeaseLost):
-		// The node has not looked whether it was done; those three say that it has.
+	case f.remedy == giveUp && w.maybeDone && !isResult(f.err):
 		f.err = fmt.Errorf("%w: the retry was rejected: %v", ErrOutcomeUnknown, f.err)
 	}
+}
+
+// isResult reports whether a refusal is the recorded result of a write. After any other, the node has not looked
+// whether an earlier attempt was applied.
+func isResult(err error) bool {
+	return errors.Is(err, ErrNotInteger) || errors.Is(err, ErrOverflow) || errors.Is(err, ErrLeaseLost) ||
+		errors.Is(err, ErrWrongType)
 }

@@ -6,7 +6,7 @@ import (
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 )
 
-// Gets and sets are nearly all calls, so their memory is pooled. Nothing refers to it once the call has returned:
+// Gets, sets and programs are nearly all calls, so their memory is pooled. Nothing refers to it once the call has returned:
 // streams and gRPC are given the encoded operation.
 var (
 	spareGets spares[struct {
@@ -17,6 +17,11 @@ var (
 		message setMessage
 		call    keyCall
 	}]
+	sparePrograms spares[struct {
+		message programMessage
+		call    keyCall
+	}]
+	spareSequences spares[sequence]
 
 	// The same for each key of a multi-key call.
 	spareParts spareLists[keyRequest]

@@ -44,6 +44,9 @@ type Change struct {
 	Kind  ChangeKind
 	Key   []byte
 	Value []byte // for ChangeSet
+	// Type is that of the collection which a set left, as in [Item]. A command that changes a collection is one
+	// ChangeSet, without Value.
+	Type string
 	// Version is the key's version after a set, or the shard's write counter at a delete or expiry. A key's changes
 	// arrive in ascending order of it.
 	Version uint64
@@ -75,9 +78,11 @@ func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 type WatchOption func(*watchOptions)
 
 type watchOptions struct {
-	from     *Token
-	previous bool
-	buffer   int
+	from                    *Token
+	buffer                  int
+	previous, withoutValues bool
+	// stored asks for the changes as they are stored, for a backup.
+	stored bool
 }
 
 // From resumes after the token of an earlier watch of the same keys. A token from another cluster is refused with
@@ -86,6 +91,9 @@ func From(t Token) WatchOption { return func(o *watchOptions) { o.from = &t } }
 
 // WithPrevious includes each key's previous value in its change.
 func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = true } }
+
+// WithoutValues leaves the new values out of the changes.
+func WithoutValues() WatchOption { return func(o *watchOptions) { o.withoutValues = true } }
 
 // DefaultWatchBuffer is the default of [Buffer], in bytes.
 const DefaultWatchBuffer = 256 << 10
@@ -97,10 +105,9 @@ func Buffer(bytes int) WatchOption { return func(o *watchOptions) { o.buffer = b
 // Watch is a stream of changes, created by [Client.Watch]. The caller must close it. Next and Changes are for one
 // goroutine at a time; Token and Close may be called from any.
 type Watch struct {
-	c        *Client
-	keys     KeyRange
-	previous bool
-	buffer   int64
+	c       *Client
+	keys    KeyRange
+	options watchOptions
 	// sinks is set for the watch of a near cache, whose parts have sinks. It ends when slots move or shards come or go.
 	sinks bool
 	// arrived holds a token when there is something for Next.
@@ -128,6 +135,8 @@ type Watch struct {
 //
 // Unread changes wait in this process up to [Buffer], and then in the nodes' histories. If those no longer reach back
 // far enough, the watch ends with a [*CompactedError]. Watches never block writes.
+//
+// Keys that begin with [shard.ReservedPrefix] are left out, unless the range starts with one.
 //
 // To mirror a range, start the watch and then [Client.Scan] it. Skip changes whose version is not above the scanned
 // one.
@@ -166,7 +175,7 @@ func (c *Client) newWatch(ctx context.Context, keys KeyRange, o *watchOptions) (
 	if err != nil {
 		return nil, err
 	}
-	w := &Watch{c: c, keys: keys.clone(), previous: o.previous, buffer: int64(o.buffer),
+	w := &Watch{c: c, keys: keys.clone(), options: *o,
 		arrived: make(chan struct{}, 1), parts: make(map[shard.ID]*watchPart)}
 	w.merger = ostrakapb.NewWatchMerger(c.routes.Load().m, keys.Start, keys.End, from, w.releaseLocked)
 	w.merger.Changed()
@@ -246,7 +255,7 @@ func (w *Watch) pop() (change Change, found bool, err error) {
 }
 
 func changeOf(m *ostrakapb.Change) Change {
-	c := Change{Kind: ChangeKind(m.GetKind()), Key: m.GetKey(), Value: m.GetValue(),
+	c := Change{Kind: ChangeKind(m.GetKind()), Key: m.GetKey(), Value: m.GetValue(), Type: m.GetType(),
 		Version: m.GetPosition().GetVersion(), Time: time.UnixMilli(m.GetTimeMs()), TTL: fromMillis(m.GetTtlMs())}
 	if m.GetExisted() {
 		c.Previous = &Value{Value: m.GetPrevious(), Version: m.GetPreviousVersion()}

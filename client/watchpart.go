@@ -86,7 +86,7 @@ func (w *Watch) updatePartsLocked() {
 		}
 		return
 	}
-	window := max(w.buffer/int64(max(len(shards), 1)), 1)
+	window := max(int64(w.options.buffer)/int64(max(len(shards), 1)), 1)
 	growth := window - w.window
 	w.window = window
 	for id, p := range w.parts {
@@ -158,8 +158,9 @@ func (p *watchPart) request() *ostrakapb.WatchCreate {
 	if over := p.held - w.window; over > 0 { // more than the window waits here, and credit cannot be negative
 		p.held, p.owed = w.window, -over
 	}
-	return &ostrakapb.WatchCreate{Watch: p.number, Start: w.keys.Start, End: w.keys.End, Previous: w.previous,
-		Behind: w.merger.Received(p.shard).Message(), Credit: w.window - p.held, WithoutValues: w.sinks, Markers: true}
+	return &ostrakapb.WatchCreate{Watch: p.number, Start: w.keys.Start, End: w.keys.End, Markers: true,
+		Behind: w.merger.Received(p.shard).Message(), Credit: w.window - p.held,
+		Previous: w.options.previous, WithoutValues: w.options.withoutValues, Stored: w.options.stored}
 }
 
 // dropped reports whether the watch has no more use for the part.
