@@ -27,10 +27,13 @@ var mayImport = map[string][]string{
 	"shard":   {},
 	"proto":   {"shard"}, // the map as a message
 	// The state machines know nothing of Raft, disks or networks.
-	"raftfsm/internal/codec":      {},
-	"raftfsm/internal/metastate":  {"raftfsm/internal/codec", "shard"},
-	"raftfsm/internal/pagetree":   {},
-	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/knownbad", "store", "shard"},
+	"raftfsm/internal/codec":     {},
+	"raftfsm/internal/metastate": {"raftfsm/internal/codec", "shard"},
+	"raftfsm/internal/pagetree":  {},
+	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/internal/rediseval", "raftfsm/knownbad", "store",
+		"shard"},
+	"raftfsm/internal/rediseval": {"raftfsm/internal/pagetree", "raftfsm/internal/script", "proto/redis", "proto/resp",
+		"proto/rdb", "store", "shard"},
 	// The request path. Only kvgrpc and forward speak a protocol.
 	"server/internal/reqerr":  {"raftfsm", "shard"},
 	"server/internal/latency": {},

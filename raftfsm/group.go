@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/rediseval"
 	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -337,7 +338,7 @@ func (r *Read) Warm(keys [][]byte) {
 }
 
 // Get appends the value of a key to dst. ok is false where the key is missing or expired. Errors:
-// shard.ErrStaleEpoch where the shard does not own the key's slot, ErrNotConfirmed.
+// shard.ErrStaleEpoch where the shard does not own the key's slot, store.ErrWrongType, ErrNotConfirmed.
 func (r *Read) Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error) {
 	room := len(dst)
 	value, m, ok, err = r.get(key, dst)
@@ -353,11 +354,14 @@ func (r *Read) Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err er
 func (r *Read) get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error) {
 	slot := uint16(shard.SlotOf(key))
 	value, m, status := r.Store.Lookup(slot, key, dst)
-	for own := false; status == store.StatusOK && !own && r.expiredUnlogged(m); {
+	for own := false; !own && r.expiredUnlogged(m); {
 		if own, err = r.logExpiry(); err != nil {
 			return dst, store.Meta{}, false, err
 		}
 		value, m, status = r.Store.Lookup(slot, key, dst)
+	}
+	if status == store.StatusWrongType {
+		return value, m, false, store.ErrWrongType
 	}
 	return value, m, status == store.StatusOK, r.checkOwned(slot, status)
 }
@@ -544,6 +548,8 @@ type Status struct {
 	Move MoveProgress
 	// Hidden are the bytes of keys and values in slots that are moving in or out. Keys, Bytes and Expiring omit them.
 	Hidden uint64
+	// SpansSlots means that the shard has served a Redis write that was atomic across slots.
+	SpansSlots bool
 }
 
 // Status returns how this replica stands.
@@ -559,8 +565,9 @@ func (g *Group) Status() Status {
 			s.Move = *copied
 		}
 		stats, hidden := st.Stats(), st.HiddenStats()
-		s.Keys, s.Bytes = uint64(max(stats.Keys-hidden.Keys, 0)), uint64(max(stats.Bytes-hidden.Bytes, 0))
+		s.Keys, s.Bytes = uint64(max(stats.Keys-hidden.Keys-st.InternalKeys(), 0)), uint64(max(stats.Bytes-hidden.Bytes, 0))
 		s.Expiring, s.Hidden = uint64(max(stats.Expiring-hidden.Expiring, 0)), uint64(hidden.Bytes)
+		s.SpansSlots = rediseval.SpansSlots(st)
 		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.replica.host.Alarm(g.spec.Shard), st.Reads()
 	}
 	return s

@@ -93,6 +93,9 @@ type Op struct {
 	Grows bool
 }
 
+// ErrWrongType is StatusWrongType as an error.
+var ErrWrongType = errors.New("the key holds a collection, not a string")
+
 // Errors of Op.Validate.
 var (
 	// ErrOpUnknown is a kind or condition that this build does not know. A replica that finds one in

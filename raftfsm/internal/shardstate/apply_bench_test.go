@@ -67,7 +67,7 @@ func BenchmarkFreezeSessions(b *testing.B) {
 	for i := range formatBounds.sessions {
 		s, _ := t.use(sessionName{[16]byte{byte(i), byte(i >> 8), byte(i >> 16), 1}, 1}, 0, 1)
 		for request := range uint64(6) {
-			t.keep(s, int(request), request+1, 1, &store.Result{Status: store.StatusOK})
+			t.keep(s, int(request), request+1, 1, &store.Result{Status: store.StatusOK}, false)
 		}
 	}
 	for b.Loop() {

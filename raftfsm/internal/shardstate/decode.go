@@ -144,6 +144,9 @@ func (r *entryReader) opFlags(op *store.Op) {
 	op.KeepTTL = flags&flagKeepTTL != 0
 	op.ReturnPrevious = flags&flagReturnPrevious != 0
 	op.Condition = store.Condition(flags >> flagConditionShift)
+	if op.Kind == store.OpRestore {
+		op.Backup = &store.BackupItem{Typed: flags&flagTyped != 0}
+	}
 }
 
 func (r *entryReader) opRest(op *store.Op) {
@@ -151,8 +154,8 @@ func (r *entryReader) opRest(op *store.Op) {
 	op.Value = r.Bytes()
 	if op.Kind == store.OpRestore {
 		op.Lease = r.Bytes()
-		op.Backup = &store.BackupItem{Floor: store.Version(r.Int()), ExpiresAt: store.Time(r.Int()),
-			Version: store.Version(r.Uint())}
+		op.Backup.Floor, op.Backup.ExpiresAt = store.Version(r.Int()), store.Time(r.Int())
+		op.Backup.Version = store.Version(r.Uint())
 		op.ValueBytesMax = int(r.UintMax(1 << 40))
 		return
 	}

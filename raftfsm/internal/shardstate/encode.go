@@ -193,6 +193,9 @@ func opFlags(op *store.Op) uint64 {
 	if op.ReturnPrevious {
 		flags |= flagReturnPrevious
 	}
+	if op.Backup != nil && op.Backup.Typed {
+		flags |= flagTyped
+	}
 	return flags
 }
 

@@ -39,10 +39,13 @@ import (
 //	                            comparison = [condition, key, version, value]
 //
 // An attach (9) has its lease in place of old. The second form is a batch: if, then and else, with ops of the first
-// form. Bits 2 and 3 of flags are free.
+// form. Bit 3 of flags is free.
 //
 // A restore (14), of format level 4, has its lease in place of old, its floor in place of delta, and in place of ttl
-// its deadline by the wall clock.
+// its deadline by the wall clock; bit 2 of its flags means that the item is typed.
+//
+// A run (15), of format level 4, has a redis.Program as its value, redis.Rights in place of old, and in place of delta
+// the most bytes that its replies may take.
 //
 // An unknown format, kind or number of fields stops the replica.
 const (
@@ -140,6 +143,7 @@ const (
 
 	flagKeepTTL        = 1 << 0
 	flagReturnPrevious = 1 << 1
+	flagTyped          = 1 << 2
 	flagConditionShift = 4 // the condition's number sits in bits 4..7
 
 	// OpOverhead bounds what an encoded op takes beyond key, value and old, with its session.

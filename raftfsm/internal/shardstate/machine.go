@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
+	"github.com/ostraka-db/ostraka/raftfsm/internal/rediseval"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -230,11 +231,30 @@ func (m *Machine) applyOp(s *store.Store, slot uint16, op *store.Op, result *sto
 	if op.Backup != nil && m.Offset() != nil {
 		op.Backup.Shift(-*m.Offset()) // from the wall clock to shard time
 	}
+	if op.Kind == store.OpRun {
+		return m.applyRun(s, slot, op, result)
+	}
 	s.ApplyInto(result, slot, op)
 	m.flipBit(s, op.Key)
 	if result.Status == store.StatusNotOwned && m.Move().Fences(slot) {
 		return refusedFenced
 	}
+	return notRefused
+}
+
+// applyRun evaluates a Redis program. Its replies are the result's Previous.
+func (m *Machine) applyRun(s *store.Store, slot uint16, op *store.Op, result *store.Result) refusal {
+	q := rediseval.Request{Slot: shard.Slot(slot), Program: op.Value, Rights: op.Old, ValueBytesMax: op.ValueBytesMax,
+		ReplyBytesMax: int(min(max(op.Delta, 0), rediseval.ReplyBytesMax))}
+	if offset := m.Offset(); offset != nil {
+		q.Offset = *offset
+	}
+	o := rediseval.Apply(s, &q)
+	if o.Status == store.StatusNotOwned && m.Move().Fences(slot) || o.Crossed && m.Move().Fences(uint16(o.Missing)) {
+		return refusedFenced
+	}
+	result.Status, result.Version = o.Status, s.Version()
+	result.HasPrevious, result.Previous = o.Status == store.StatusOK, o.Replies
 	return notRefused
 }
 
@@ -284,7 +304,8 @@ func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint
 	case why != notRefused:
 		return why
 	case known != nil:
-		if *result = f.session.result(known); result.Status != store.StatusNotOwned && !answers(result, &op.Op) {
+		if *result = f.session.result(known); result.Status != store.StatusNotOwned &&
+			(!answers(result, &op.Op) || (known.flags&recordReplies != 0) != (op.Op.Kind == store.OpRun)) {
 			*result = store.Result{Status: store.StatusInvalid}
 		}
 		return notRefused
@@ -295,7 +316,7 @@ func (m *Machine) applyOnce(s *store.Store, ent *Entry, op *SessionOp, slot uint
 	// A write to another shard's slot is retried there, and needs no record. But the client of a retry takes this
 	// result to mean that no attempt will ever be applied here, even if the slot comes back.
 	if result.Status != store.StatusNotOwned || op.Session.Attempt > 1 && m.Move().ID != 0 {
-		t.keep(f.session, at, op.Session.Request, slot, result)
+		t.keep(f.session, at, op.Session.Request, slot, result, op.Op.Kind == store.OpRun)
 		f.evictions = t.evictions // it may have made others go, not this one
 	}
 	return notRefused

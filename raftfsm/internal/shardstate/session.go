@@ -136,7 +136,12 @@ const (
 	recordHasPrevious             // the value is in session.previous
 	recordCutShort                // it had a previous value, which was too large to keep
 	recordBatch                   // a batch's: session.previous has the results of its ops, see batchresult.go
+	recordReplies                 // a Redis program's: the previous value is its replies, which are kept whatever their size
 )
+
+// repliesDiscount divides what replies count towards sessionBounds.bytes. They may hold an element that was popped,
+// which exists nowhere else, so the largest must fit beside others.
+const repliesDiscount = 8
 
 // recordBytes is what a record counts beside its previous value.
 const recordBytes = 40
@@ -202,11 +207,13 @@ func (s *session) drop(n int) (bytes int) {
 }
 
 func (s *session) bytesOf(r *record) int {
-	bytes := recordBytes
-	if r.flags.extra() {
-		bytes += len(s.previous[r.request])
+	switch {
+	case r.flags&recordReplies != 0:
+		return recordBytes + len(s.previous[r.request])/repliesDiscount
+	case r.flags.extra():
+		return recordBytes + len(s.previous[r.request])
 	}
-	return bytes
+	return recordBytes
 }
 
 // nobody stands for no session in the table's lists.
@@ -382,11 +389,14 @@ func (t *sessionTable) lookUp(s *session, request uint64) (done *record, at int,
 
 // keep adds a result at the index that lookUp returned, and enforces the bounds: first on the session's own records,
 // then by evicting the least recently used sessions.
-func (t *sessionTable) keep(s *session, at int, request uint64, slot uint16, result *store.Result) {
+func (t *sessionTable) keep(s *session, at int, request uint64, slot uint16, result *store.Result, replies bool) {
 	r := record{request: request, version: result.Version, number: result.Number, previousVersion: result.PreviousVersion,
 		slot: slot, status: result.Status}
 	if result.Existed {
 		r.flags |= recordExisted
+	}
+	if replies {
+		r.flags |= recordReplies
 	}
 	previous, kind, fits := result.Previous, recordFlags(0), true
 	switch {
@@ -394,7 +404,7 @@ func (t *sessionTable) keep(s *session, at int, request uint64, slot uint16, res
 		kind = recordBatch
 		previous, fits = encodeBatchResult(result.Batch, t.bounds.previous)
 	case result.HasPrevious:
-		kind, fits = recordHasPrevious, len(previous) <= t.bounds.previous
+		kind, fits = recordHasPrevious, replies || len(previous) <= t.bounds.previous
 	}
 	if !fits {
 		kind = recordCutShort

@@ -598,7 +598,7 @@ func TestSessionsAllocateNothing(t *testing.T) {
 		if done != nil || why != notRefused {
 			t.Fatal("known already")
 		}
-		table.keep(s, at, request, 1, &result)
+		table.keep(s, at, request, 1, &result, false)
 	}
 	for range 10_000 {
 		write()

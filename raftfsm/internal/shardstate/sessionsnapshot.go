@@ -159,7 +159,8 @@ func (b *sessionBuilder) record(r *snapshotReader) error {
 		return errors.New("results are not in ascending order")
 	case len(kept) == t.bounds.records:
 		return fmt.Errorf("more than %d results of one session", t.bounds.records)
-	case len(previous) > t.bounds.previous || len(previous) > 0 && !rec.flags.extra():
+	case len(previous) > t.bounds.previous && rec.flags&recordReplies == 0,
+		len(previous) > 0 && !rec.flags.extra():
 		return fmt.Errorf("a previous value of %d bytes where none belongs", len(previous))
 	case rec.flags&recordBatch != 0:
 		if r.format < snapshotFull {

@@ -24,6 +24,7 @@ import (
 //	[tagSlot, slot]                              for each slot, served or hidden, in ascending order:
 //	  [tagItem, key, value, version, expiresAt]    its items
 //	  [tagItem, key, value, version, 0, lease]     from format 3 on: those attached to a lease
+//	  [tagTyped, key, value, version, expiresAt]   from format 4 on: those whose value is a store.Head
 //	sessions                                     from format 2 on: sessionsnapshot.go
 //	[tagEnd, slots, items]                       format 1
 //	[tagEnd, slots, items, sessions, results]    from format 2 on
@@ -44,6 +45,7 @@ const (
 	tagSession  = 5
 	tagRecord   = 6
 	tagMove     = 7
+	tagTyped    = 8
 
 	headerFields   = 5
 	itemFields     = 5
@@ -167,7 +169,11 @@ func AppendItem(b []byte, it *store.Item) []byte {
 	if it.Lease != nil {
 		fields = attachedFields
 	}
-	b = codec.AppendUint(codec.AppendArray(b, fields), tagItem)
+	tag := uint64(tagItem)
+	if it.Typed {
+		tag = tagTyped
+	}
+	b = codec.AppendUint(codec.AppendArray(b, fields), tag)
 	b = codec.AppendBytes(codec.AppendBytes(b, it.Key), it.Value)
 	b = codec.AppendInt(codec.AppendUint(b, uint64(it.Version)), int64(it.ExpiresAt))
 	if it.Lease != nil {
@@ -181,11 +187,13 @@ var errNoItem = errors.New("not an item")
 // readItem is the inverse of AppendItem. The item's slices alias the reader's data.
 func readItem(r *codec.Reader) store.Item {
 	n := r.Array(attachedFields)
-	if r.Uint() != tagItem || n < itemFields {
+	tag := r.Uint()
+	if tag != tagItem && tag != tagTyped || n < itemFields {
 		r.Fail(errNoItem)
 		return store.Item{}
 	}
 	it := store.Item{Key: r.Bytes(), Value: r.Bytes(), Version: store.Version(r.Uint()), ExpiresAt: store.Time(r.Int())}
+	it.Typed = tag == tagTyped
 	if n == attachedFields {
 		if it.Lease = r.Bytes(); len(it.Lease) == 0 {
 			r.Fail(errNoItem)
@@ -356,9 +364,10 @@ func (r *snapshotReader) body(b *store.Builder, sessions *sessionBuilder) error 
 			if b.Own(uint16(slot)); r.move.hides(uint16(slot)) {
 				b.Hide(uint16(slot))
 			}
-		case tag == tagItem && (n == itemFields || n == attachedFields && r.format >= snapshotFull) && !sessions.begun:
+		case (tag == tagItem || tag == tagTyped) &&
+			(n == itemFields || n == attachedFields && r.format >= snapshotFull) && !sessions.begun:
 			items++
-			err = r.item(b, slot, n == attachedFields)
+			err = r.item(b, slot, n == attachedFields, tag == tagTyped)
 		case tag == tagSessions && n == sessionsFields && withSessions:
 			err = sessions.sessions(r)
 		case tag == tagSession && n == sessionFields && withSessions:
@@ -403,8 +412,9 @@ func (r *snapshotReader) bufferedItems(b *store.Builder, slot int) (items int, e
 	return items, nil
 }
 
-func (r *snapshotReader) item(b *store.Builder, slot int, attached bool) error {
+func (r *snapshotReader) item(b *store.Builder, slot int, attached, typed bool) error {
 	it := store.Item{Key: r.bytes(), Value: r.bytes(), Version: store.Version(r.uint()), ExpiresAt: store.Time(r.int())}
+	it.Typed = typed
 	if attached {
 		if it.Lease = r.bytes(); r.err == nil && len(it.Lease) == 0 {
 			return errors.New("an item has an empty lease name")

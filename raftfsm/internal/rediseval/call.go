@@ -1,0 +1,144 @@
+package rediseval
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// handlers maps names of the command table to their functions. A function writes one reply to c.out, or returns a
+// resp.Error without having changed a key.
+type handlers map[string]func(c *call) error
+
+// handlerOf is indexed by redis.Command.Index.
+var handlerOf = make([]func(*call) error, len(redis.Commands()))
+
+// register is called by the init function of each family.
+func register(family handlers) {
+	for name, handler := range family {
+		command := redis.Named(name)
+		if command == nil || handlerOf[command.Index] != nil {
+			panic("rediseval: unknown or duplicate command " + name)
+		}
+		handlerOf[command.Index] = handler
+	}
+}
+
+// call is one command being evaluated.
+type call struct {
+	*run
+	args    [][]byte // args[0] is the name
+	command *redis.Command
+}
+
+// callWork is what a command costs beside its keys and bytes.
+const callWork = 256
+
+// dispatch runs the command and writes its reply.
+func (c *call) dispatch() {
+	mark := len(c.out.Buf)
+	if err := c.evaluate(); err != nil {
+		c.out.Buf = c.out.Buf[:mark]
+		c.out.Error(err.Error())
+	}
+	c.spend(callWork + len(c.out.Buf) - mark)
+	c.checkReply()
+}
+
+func (c *call) evaluate() (err error) {
+	if c.command, err = redis.Lookup(c.args); err != nil {
+		return err
+	}
+	handler := handlerOf[c.command.Index]
+	switch {
+	case handler == nil:
+		return resp.Error(fmt.Sprintf("ERR '%s' is not available in a transaction or script", c.command.Name))
+	case c.readOnly && c.command.Is(redis.Write):
+		return resp.Error("ERR Write commands are not allowed from read-only scripts.")
+	case c.rights != nil && !c.permitted():
+		return errNoPermission
+	}
+	err = handler(c)
+	c.spansSlots = c.spansSlots || !c.command.Is(redis.PerKey|redis.Keyspace) && c.keys.spansSlots()
+	return err
+}
+
+const errNoPermission = resp.Error("NOPERM No permissions to access a key")
+
+// permitted checks the declared keys. The leader has done that too, but not for the commands of a script.
+func (c *call) permitted() bool {
+	if c.command.Is(redis.Keyspace) && !c.rights.Allows(nil, c.command.Is(redis.Write)) {
+		return false
+	}
+	if name := c.command.Name; name == "publish" || name == "spublish" {
+		return c.rights.Allows(c.args[1], true)
+	}
+	for k := range c.command.Keys(c.args) {
+		if name := c.args[k.Index]; k.Read && !c.rights.Allows(name, false) || k.Write && !c.rights.Allows(name, true) {
+			return false
+		}
+	}
+	return true
+}
+
+// invoke runs another command in this transaction, and returns its reply.
+func (c *call) invoke(protocol resp.Protocol, args ...[]byte) []byte {
+	mark, outer := len(c.out.Buf), c.out.Protocol
+	c.out.Protocol = protocol
+	for _, arg := range args {
+		c.spend(len(arg))
+	}
+	inner := call{run: c.run, args: args}
+	inner.dispatch()
+	reply := append(c.tx.Alloc(len(c.out.Buf) - mark)[:0], c.out.Buf[mark:]...)
+	c.out.Buf, c.out.Protocol = c.out.Buf[:mark], outer
+	return reply
+}
+
+func (c *call) errArity() error { return c.command.ArityError() }
+
+// key returns a key of the selected database, whether it exists or not.
+func (c *call) key(name []byte) *key { return c.keyIn(c.db, name) }
+
+// keyIn is key for any database.
+func (c *call) keyIn(db int, name []byte) *key {
+	if c.rights != nil && c.command.Is(redis.Script) && !c.rights.Allows(name, false) && !c.declares(name) {
+		c.abort(errNoPermission)
+	}
+	return c.load(db, name)
+}
+
+// declares reports whether name is the very argument that the table calls a key, and not one that was computed.
+func (c *call) declares(name []byte) bool {
+	for k := range c.command.Keys(c.args) {
+		if arg := c.args[k.Index]; bytes.Equal(arg, name) && (len(name) == 0 || &arg[0] == &name[0]) {
+			return true
+		}
+	}
+	return false
+}
+
+// typed returns a key that has a type or is missing. A missing collection is empty, and save creates it.
+func (c *call) typed(name []byte, typ store.Type) (*key, error) {
+	k := c.key(name)
+	switch {
+	case k.typ == typ:
+	case k.exists:
+		return nil, errWrongType
+	default:
+		k.become(typ)
+	}
+	return k, nil
+}
+
+// notify records a keyspace event, such as "lpush" of class 'l'.
+func (c *call) notify(class byte, event string, k *key) {
+	c.scratch = shard.AppendEventKey(c.scratch[:0], k.slot, k.db, k.name)
+	n := len(c.scratch)
+	c.scratch = append(append(c.scratch, class), event...)
+	c.must(c.tx.Note(c.scratch[:n], c.scratch[n:]))
+}

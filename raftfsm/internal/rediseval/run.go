@@ -1,0 +1,296 @@
+package rediseval
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"runtime/debug"
+	"sync"
+
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+	"github.com/ostraka-db/ostraka/store"
+)
+
+// Limits that all replicas must share. Work is counted in bytes read and written.
+const (
+	// workMax bounds one transaction. It is about a second's work, or a million members added.
+	workMax = 2 << 30
+	// A program that is not atomic ends early once it has done so much, so that others get their turn.
+	programWork       = 16 << 20
+	programReplyBytes = 256 << 10
+	// ReplyBytesMax bounds Request.ReplyBytesMax.
+	ReplyBytesMax = 64 << 20
+)
+
+// Request is a program with what the leader has added to it.
+type Request struct {
+	Slot            shard.Slot // by which it was routed
+	Program, Rights []byte
+	ValueBytesMax   int
+	ReplyBytesMax   int
+	// Offset is the wall clock minus shard time.
+	Offset store.Time
+}
+
+// Outcome is what became of a Request.
+type Outcome struct {
+	// Status is StatusOK, StatusNotOwned or StatusInvalid.
+	Status  store.Status
+	Replies []byte
+	// Crossed means that nothing was done, because the first command needs the slot Missing. Replies says so.
+	Crossed bool
+	Missing shard.Slot
+	// Expiring means that a query has met a key which has expired by the caller's time, but not yet by the store's.
+	Expiring bool
+}
+
+// Apply runs a program from the log. Only the store's writer may call it.
+func Apply(s *store.Store, q *Request) Outcome {
+	r := newRun(s, q)
+	defer r.release()
+	o := r.execute(q)
+	o.Replies = bytes.Clone(o.Replies)
+	return o
+}
+
+// Query runs a program that does not write, as of the shard time now, and appends its replies to dst. It may be called
+// from any goroutine.
+func Query(s *store.Store, q *Request, now store.Time, dst []byte) Outcome {
+	r := newRun(s, q)
+	defer r.release()
+	r.readOnly, r.query, r.shardTime = true, true, now
+	o := r.execute(q)
+	o.Replies, o.Expiring = append(dst, o.Replies...), r.expiring
+	return o
+}
+
+// run is the evaluation of one program.
+type run struct {
+	store                        *store.Store
+	rights                       *redis.Rights
+	valueBytesMax, replyBytesMax int
+	offset, shardTime            store.Time
+	// query means that the program is not from the log. readOnly is set for a read-only script too.
+	query, readOnly bool
+	expiring        bool
+	out             *resp.Writer
+
+	transaction
+
+	// Memory that is reused.
+	writer  resp.Writer
+	argv    [][]byte
+	first   call
+	keys    keyTable
+	scratch []byte
+}
+
+// transaction is the part of a run that starts anew with each transaction.
+type transaction struct {
+	tx   *store.Tx
+	db   int
+	work int64
+	rand *rand.Rand
+	// spansSlots means that it depends on keys of several slots being in one shard.
+	spansSlots bool
+}
+
+var runs = sync.Pool{New: func() any { return new(run) }}
+
+func newRun(s *store.Store, q *Request) *run {
+	r := runs.Get().(*run)
+	r.store, r.offset, r.shardTime = s, q.Offset, 0
+	r.query, r.readOnly, r.expiring = false, false, false
+	r.valueBytesMax = min(cmp.Or(q.ValueBytesMax, s.Limits().ValueBytesMax), s.Limits().ValueBytesMax)
+	r.replyBytesMax = min(cmp.Or(q.ReplyBytesMax, ReplyBytesMax), ReplyBytesMax)
+	r.writer.Buf, r.out = r.writer.Buf[:0], &r.writer
+	return r
+}
+
+func (r *run) release() {
+	if cap(r.writer.Buf) > 4*programReplyBytes || cap(r.argv) > 1024 {
+		r.writer.Buf, r.argv = nil, nil
+	}
+	clear(r.argv[:cap(r.argv)])
+	r.store, r.first = nil, call{}
+	runs.Put(r)
+}
+
+func (r *run) execute(q *Request) Outcome {
+	p, err := redis.DecodeProgram(q.Program)
+	var rightsErr error
+	if r.rights, rightsErr = redis.DecodeRights(q.Rights); err != nil || rightsErr != nil {
+		return Outcome{Status: store.StatusInvalid}
+	}
+	if !r.store.Owns(uint16(q.Slot)) {
+		return Outcome{Status: store.StatusNotOwned}
+	}
+	work := int64(0)
+	for rest := p.Commands; ; work += r.work {
+		mark := len(r.out.Buf)
+		r.out.Protocol, r.readOnly, r.transaction = p.Protocol, r.query, transaction{db: p.Database}
+		err := r.transact(func() {
+			if p.Atomic {
+				r.exec(&p)
+				rest = nil
+			} else if len(rest) > 0 {
+				rest = r.next(rest)
+			}
+		})
+		if err != nil {
+			r.out.Buf = r.out.Buf[:mark]
+			missing, crossed := errors.AsType[unservedError](err)
+			if mark > 0 && (crossed || err == errReplyTooLarge) { // it may succeed elsewhere, or alone
+				break
+			}
+			r.out.Error(err.Error())
+			return Outcome{Status: store.StatusOK, Replies: r.out.Buf, Crossed: crossed, Missing: shard.Slot(missing)}
+		}
+		if len(rest) == 0 || work+r.work > programWork || len(r.out.Buf) > programReplyBytes {
+			break
+		}
+	}
+	return Outcome{Status: store.StatusOK, Replies: r.out.Buf}
+}
+
+// next runs the first of some commands, and returns the others.
+func (r *run) next(commands []byte) (rest []byte) {
+	r.argv, rest, _ = resp.CutCommand(commands, r.argv[:0]) // DecodeProgram has checked it
+	r.first = call{run: r, args: r.argv}
+	r.first.dispatch()
+	return rest
+}
+
+// exec is EXEC.
+func (r *run) exec(p *redis.Program) {
+	for _, watch := range p.Watched {
+		if uint64(r.load(watch.Database, watch.Key).version) != watch.Version {
+			r.out.NullArray()
+			return
+		}
+	}
+	mark, n := r.out.Defer(), 0
+	for rest := p.Commands; len(rest) > 0; n++ {
+		rest = r.next(rest)
+	}
+	r.out.EndArray(mark, n)
+	r.spansSlots = r.keys.spansSlots()
+}
+
+// transact runs body in a transaction. It returns the reason if that was aborted.
+func (r *run) transact(body func()) error {
+	if r.query {
+		r.tx = r.store.BeginRead()
+	} else {
+		r.tx = r.store.Begin()
+	}
+	r.shardTime = max(r.shardTime, r.tx.Time())
+	defer r.keys.reset()
+	if err := r.attempt(body); err != nil || r.query {
+		r.tx.Rollback()
+		return err
+	}
+	r.tx.Commit() // not under attempt: a replica must not go on with half a commit
+	return nil
+}
+
+// attempt turns a panic into an error. Pages can be wrong, since a restore writes them as they come, and an entry that
+// ended the process would end every replica, again at each restart.
+func (r *run) attempt(body func()) (err error) {
+	defer func() {
+		switch what := recover().(type) {
+		case nil:
+		case aborted:
+			err = what.reason
+		default:
+			reportPanic(fmt.Sprintf("%v\n%s", what, debug.Stack()))
+			err = errInternal
+		}
+	}()
+	body()
+	if r.spansSlots && r.tx.Writes() {
+		r.markSpan()
+	}
+	return nil
+}
+
+// reportPanic is replaced by tests.
+var reportPanic = func(what string) { slog.Error("a Redis command panicked and was rolled back", "panic", what) }
+
+// markSpan records, once for each shard, that splitting it would break an application. See SpansSlots.
+func (r *run) markSpan() {
+	prefix, marked := shard.Reserved(shard.KindMark), false
+	r.tx.Ascend(prefix, shard.Reserved(shard.KindMark+1), func([]byte, store.Entry) bool { marked = true; return false })
+	if slot := r.keys.all[0].slot; !marked {
+		r.must(r.tx.Put(append(prefix, shard.SlotKey(slot)...), store.Entry{Slot: uint16(slot)}))
+	}
+}
+
+// SpansSlots reports whether a store has served a write that was atomic across slots.
+func SpansSlots(s *store.Store) (marked bool) {
+	s.ScanAll(shard.Reserved(shard.KindMark), shard.Reserved(shard.KindMark+1), 1, 0,
+		func([]byte, []byte, store.Meta) bool { marked = true; return false })
+	return marked
+}
+
+// aborted is the panic that ends a transaction.
+type aborted struct{ reason error }
+
+// abort rolls the transaction back, and makes reason its reply. It does not return.
+func (r *run) abort(reason error) { panic(aborted{reason}) }
+
+// must aborts the transaction if the store has refused a write.
+func (r *run) must(err error) {
+	if err != nil {
+		r.abort(resp.Error("ERR nothing was written: " + err.Error()))
+	}
+}
+
+const (
+	errInternal      = resp.Error("ERR internal error: the command was rolled back; see the node's log")
+	errDamaged       = resp.Error("ERR the collection is incomplete or damaged; if a restore is running, wait for it")
+	errReplyTooLarge = resp.Error("ERR the reply would be too large, and nothing was written: ask for less at a time")
+	errTooMuchWork   = resp.Error("ERR too much work for one transaction, and nothing was written: do less at a time")
+)
+
+// unservedError names a slot that a command needs and the shard does not serve.
+type unservedError shard.Slot
+
+func (unservedError) Error() string {
+	return "CROSSSLOT Keys in request don't hash to the same slot or shard: " +
+		"give them one hash tag, as in {a}x and {a}y, or use a database above 0"
+}
+
+// spend counts work, and aborts the transaction at the limit.
+func (r *run) spend(bytes int) {
+	if r.work += int64(bytes); r.work > workMax {
+		r.abort(errTooMuchWork)
+	}
+}
+
+// checkReply aborts the transaction if the replies have outgrown their limit.
+func (r *run) checkReply() {
+	if len(r.out.Buf) > r.replyBytesMax {
+		r.abort(errReplyTooLarge)
+	}
+}
+
+// now is the wall clock in milliseconds. It stands still during a transaction.
+func (r *run) now() int64 { return int64(r.shardTime + r.offset) }
+
+// random gives the same numbers on every replica.
+func (r *run) random() *rand.Rand {
+	if r.rand == nil {
+		seed := uint64(r.shardTime)<<20 ^ uint64(len(r.out.Buf))
+		if r.query {
+			seed = rand.Uint64()
+		}
+		r.rand = rand.New(rand.NewPCG(seed, uint64(r.tx.Version())))
+	}
+	return r.rand
+}
