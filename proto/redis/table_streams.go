@@ -1,8 +1,10 @@
 package redis
 
+const approximateTrim = "With ~, entries are removed in multiples of 100, or all of them."
+
 var streamCommands = group("stream",
 	row("xack", -4, Write, "Acknowledge entries", at(1, w)),
-	row("xadd", -5, Write|Grows, "Append an entry", at(1, w)),
+	row("xadd", -5, Write|Grows, "Append an entry", at(1, w)).differs(approximateTrim),
 	row("xautoclaim", -6, Write, "Take over idle pending entries", at(1, rw)),
 	row("xclaim", -6, Write, "Take over pending entries by ID", at(1, rw)),
 	row("xdel", -3, Write, "Delete entries", at(1, w)),
@@ -16,14 +18,17 @@ var streamCommands = group("stream",
 	container("xinfo", "Inspect streams"),
 	row("xinfo|consumers", 4, 0, "List a group's consumers", at(2, r)),
 	row("xinfo|groups", 3, 0, "List a stream's groups", at(2, r)),
-	row("xinfo|stream", -3, 0, "Describe a stream", at(2, r)),
+	row("xinfo|stream", -3, 0, "Describe a stream", at(2, r)).
+		differs("There is no radix tree: radix-tree-keys and radix-tree-nodes are derived from the length."),
 	help("xinfo"),
+	row("xlastid", 2, Internal, "Get the ID that $ stands for", at(1, r)),
 	row("xlen", 2, 0, "Count the entries", at(1, r)),
 	row("xpending", -3, 0, "List a group's pending entries", at(1, r)),
 	row("xrange", -4, 0, "Get a range of entries", at(1, r)),
 	row("xread", -4, Blocking, "Get the entries after an ID", streams(r)),
-	row("xreadgroup", -7, Write|Blocking, "Get entries as a group's consumer", streams(rw)),
+	row("xreadgroup", -7, Write|Blocking, "Get entries as a group's consumer", streams(rw)).
+		differs("A read of new entries that finds none does not reset the consumer's idle time."),
 	row("xrevrange", -4, 0, "Get a range of entries, newest first", at(1, r)),
 	row("xsetid", -3, Write|Grows, "Set a stream's last ID", at(1, w)),
-	row("xtrim", -4, Write, "Delete the oldest entries", at(1, w)),
+	row("xtrim", -4, Write, "Delete the oldest entries", at(1, w)).differs(approximateTrim),
 )

@@ -1,0 +1,252 @@
+package rediseval
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/ostraka-db/ostraka/proto/resp"
+)
+
+// streamGenerator makes ids that rise through a round, and groups and consumers whose names test the tree's prefixes.
+type streamGenerator struct{ *generator }
+
+func (g streamGenerator) key() string      { return g.pick("k0", "k0", "k0", "k1", "k2") }
+func (g streamGenerator) group() string    { return g.pick("g", "g", "g", "g\xff", "") }
+func (g streamGenerator) consumer() string { return g.pick("c", "c", "cc", "\xff", "") }
+func (g streamGenerator) count() string    { return g.maybe("count", g.int(-1, 6)) }
+func (g streamGenerator) idle() string     { return g.pick("0", "0", "0", "-5", "3600000") }
+func (g streamGenerator) ids() string      { return g.many(1, 6, g.id) }
+
+// id returns a recent id, or at times an extreme one.
+func (g streamGenerator) id() string {
+	if g.oneIn(30) {
+		return g.pick("0", "0-0", "0-1", "-", "+", "1-", "-1", "01-+2", "1-2-3", "1-*", "18446744073709551616")
+	}
+	return strconv.Itoa(max(0, g.step/20-g.IntN(4))) + g.pick("", "-0", "-1", "-2", "-3")
+}
+
+func (g streamGenerator) bound(extreme string) string {
+	const highest = "18446744073709551615-18446744073709551615"
+	return g.pick(extreme, extreme, extreme, g.id(), g.id(), "("+g.id(), g.pick(highest, "("+highest, "(0-0", "("))
+}
+
+func (g streamGenerator) trim() string {
+	// How much "~" removes is Redis's choice, so it is given nothing to remove.
+	return g.pick(words("maxlen", g.maybe("="), g.int(0, 60)), words("minid", g.maybe("="), g.id()),
+		words("maxlen", "~", "5000", g.maybe("limit", g.int(-1, 3))), words("maxlen", "5", "limit", "0"),
+		words("limit", g.int(0, 1)), words("maxlen", "1", "minid", "1"))
+}
+
+func (g streamGenerator) entryCommand() []string {
+	if !g.oneIn(3) {
+		id := g.pick(strconv.Itoa(g.step/20)+"-*", strconv.Itoa(g.step/20)+"-*", g.id())
+		options := g.pick(words(), words(), words(), words(), "nomkstream", g.maybe(g.trim()))
+		return []string{"xadd", g.key(), options, id, g.many(1, 3, func() string { return words(g.member(), g.value()) })}
+	}
+	return g.oneOf(
+		[]string{"xlen", g.key()},
+		[]string{"xrange", g.key(), g.bound("-"), g.bound("+"), g.count()},
+		[]string{"xrevrange", g.key(), g.bound("+"), g.bound("-"), g.count()},
+		[]string{"xdel", g.key(), g.many(1, 2, g.id)},
+		[]string{"xtrim", g.key(), g.trim()},
+		[]string{"xsetid", g.key(), g.id(), g.maybe("entriesadded", g.int(-1, 200)), g.maybe("maxdeletedid", g.id())},
+		[]string{"xread", g.count(), g.maybe("block", g.int(-1, 5)), "streams", g.streams("$")},
+		[]string{"xinfo", "stream", g.key(), g.maybe("full", g.count())},
+	)
+}
+
+func (g streamGenerator) streams(usual string) string {
+	id := func() string { return g.pick(usual, usual, usual, g.id(), g.pick("0", "0", "0", "$", ">")) }
+	return g.pick(words(g.key(), id()), words(g.key(), g.key(), id(), id()))
+}
+
+func (g streamGenerator) groupCommand() []string {
+	start := words(g.pick("$", "0", g.id()), g.maybe("entriesread", g.int(-2, 30)))
+	if g.oneIn(5) {
+		return g.oneOf(
+			[]string{"xgroup", "create", g.key(), g.group(), start, g.maybe("mkstream")},
+			[]string{"xgroup", "create", g.key(), g.group(), "0"},
+			[]string{"xgroup", "setid", g.key(), g.group(), start},
+			[]string{"xgroup", g.pick("createconsumer", "delconsumer"), g.key(), g.group(), g.consumer()},
+			[]string{"xgroup", g.pick("destroy", "setid", "other"), g.key(), g.group()},
+		)
+	}
+	read := []string{"xreadgroup", "group", g.group(), g.consumer(), g.count(), g.maybe(g.pick("noack", words("block", "0"))),
+		"streams", g.streams(">")}
+	claim := words(g.key(), g.group(), g.consumer(), g.idle())
+	return g.oneOf(read, read,
+		[]string{"xack", g.key(), g.group(), g.ids()},
+		[]string{"xpending", g.key(), g.group()},
+		[]string{"xpending", g.key(), g.group(), g.maybe("idle", g.idle()), g.bound("-"), g.bound("+"), g.int(-1, 20),
+			g.maybe(g.consumer())},
+		[]string{"xclaim", claim, g.ids(), g.maybe("force"), g.maybe("justid"), g.maybe("retrycount", g.int(-1, 5)),
+			g.maybe(g.pick("idle", "time"), g.pick("7200000", "-1")), g.maybe(g.maybe("lastid", g.id()))},
+		[]string{"xautoclaim", claim, g.bound("-"), g.count(), g.maybe("justid")},
+		[]string{"xinfo", "groups", g.key()},
+		[]string{"xinfo", "consumers", g.key(), g.group()},
+	)
+}
+
+func TestStreamsMatchRedis(t *testing.T) {
+	differential(t, func(g *generator) []string {
+		switch s := (streamGenerator{g}); {
+		case g.oneIn(500):
+			return []string{"del", s.key()}
+		case g.oneIn(2):
+			return s.entryCommand()
+		default:
+			return s.groupCommand()
+		}
+	}, allowStreamTimes)
+}
+
+// allowStreamTimes lets the times in XPENDING and XINFO drift, and ignores the shape of Redis's radix tree.
+func allowStreamTimes(args []string, got, want *resp.Value) {
+	if args[0] != "xpending" && args[0] != "xinfo" || len(got.Elements) != len(want.Elements) {
+		return
+	}
+	for i := range got.Elements {
+		g, w, name := &got.Elements[i], &want.Elements[i], string(got.Elements[max(0, i-1)].Bytes)
+		isPendingEntry := len(got.Elements) <= 4 && got.Elements[0].Kind == resp.KindBulk
+		switch {
+		case strings.HasPrefix(name, "radix-tree-"):
+			*g = *w
+		case slices.Contains([]string{"idle", "inactive", "seen-time", "active-time"}, name),
+			isPendingEntry && i == len(got.Elements)-2:
+			allowDrift(g, w, 1000*driftSecondsMax)
+		}
+		allowStreamTimes(args, g, w)
+	}
+}
+
+// runStreamScript runs lines of the form "command -> reply", and "+n", which advances the clock by n milliseconds.
+func runStreamScript(t *testing.T, s *testShard, script string) {
+	t.Helper()
+	for line := range strings.Lines(strings.TrimSpace(script)) {
+		command, want, check := strings.Cut(strings.TrimSpace(line), " -> ")
+		if ms, err := strconv.ParseInt(command, 10, 64); err == nil || command == "" {
+			s.advance(ms)
+		} else if got := s.do(strings.Fields(command)...); check && got.String() != want || !check && got.Err() != nil {
+			t.Fatalf("%s: got %s, want %s", command, got, want)
+		}
+	}
+}
+
+func TestStreamIDsNeverGoBack(t *testing.T) {
+	s := newTestShard(t)
+	now := s.now()
+	runStreamScript(t, s, fmt.Sprintf(`
+		xlastid s -> "0-0"
+		xadd s * f v -> "%[1]d-0"
+		xadd s maxlen 0 * f v -> "%[1]d-1"
+		+1
+		xadd s * f v -> "%[2]d-0"
+		xadd s %[3]d-18446744073709551614 f v
+		xadd s * f v -> "%[3]d-18446744073709551615"
+		xadd s * f v -> "%[4]d-0"
+		xdel s %[4]d-0 -> 1
+		xlastid s -> "%[4]d-0"
+		xadd s 18446744073709551615-18446744073709551615 f v`, now, now+1, now+5000, now+5001))
+	if err := s.do("xadd", "s", "*", "f", "v").Err(); err == nil || !strings.Contains(err.Error(), "exhausted") {
+		t.Errorf("after the highest id: %v", err)
+	}
+}
+
+func TestApproximateTrimRemovesHundreds(t *testing.T) {
+	s := newTestShard(t)
+	for i := range 750 {
+		s.do("xadd", "s", strconv.Itoa(i+1), "f", "v")
+	}
+	runStreamScript(t, s, `
+		xtrim s maxlen ~ 651 -> 0
+		xtrim s maxlen ~ 540 -> 200
+		xtrim s maxlen ~ 0 limit 199 -> 100
+		xtrim s minid ~ 450 -> 100
+		xrange s - + count 1 -> [["401-0" ["f" "v"]]]
+		xtrim s maxlen ~ 0 -> 350`)
+}
+
+func TestPendingEntriesAge(t *testing.T) {
+	runStreamScript(t, newTestShard(t), `
+		xgroup create s g 0 mkstream
+		xadd s 1 f v
+		xadd s 2 f v
+		xreadgroup group g a count 1 streams s >
+		+100
+		xreadgroup group g a streams s >
+		+50
+		xpending s g idle 51 - + 9 -> [["1-0" "a" 150 1]]
+		xclaim s g b 151 1 2 justid -> []
+		xautoclaim s g b 150 - -> ["0-0" [["1-0" ["f" "v"]]] []]
+		+7
+		xpending s g - + 9 -> [["1-0" "b" 7 2] ["2-0" "a" 57 1]]
+		xclaim s g b 0 2 idle 1000 justid -> ["2-0"]
+		xpending s g (1-0 + 9 b -> [["2-0" "b" 1000 1]]
+		xinfo consumers s g -> [["name" "a" "pending" 0 "idle" 57 "inactive" 57] ["name" "b" "pending" 2 "idle" 0 "inactive" 0]]`)
+}
+
+func TestEmptyGroupReadDoesNotWrite(t *testing.T) {
+	s := newTestShard(t)
+	runStreamScript(t, s, `
+		xgroup create s g 0 mkstream
+		xreadgroup group g a streams s >`)
+	runStreamScript(t, s, fmt.Sprintf(`
+		+100
+		xreadgroup group g a block 0 streams s >
+		xack s g 1 -> 0
+		xtrim s maxlen 0 -> 0
+		keyversion s -> %s`, s.do("keyversion", "s")))
+}
+
+// An import rebuilds a stream with the commands of Redis's AOF rewrite.
+func TestStreamCanBeRebuilt(t *testing.T) {
+	s := newTestShard(t)
+	runStreamScript(t, s, fmt.Sprintf(`
+		xadd a 1 f v
+		xadd a 2 f v
+		xadd a 3 f v
+		xgroup create a g 0
+		xreadgroup group g busy count 2 streams a >
+		xreadgroup group g busy streams a 1
+		xgroup createconsumer a g idle
+		xack a g 1
+		xdel a 1 3
+
+		xadd b 2 f v
+		xsetid b 3 entriesadded 3 maxdeletedid 3
+		xgroup create b g 2 entriesread 2
+		xgroup createconsumer b g idle
+		xclaim b g busy 0 2 time %d retrycount 2 justid force
+
+		xadd empty maxlen 0 0-1 x y
+		xsetid empty 0-0 entriesadded 0 maxdeletedid 0-0
+		xgroup create never g 0 mkstream
+		xgroup destroy never g`, s.now()))
+	for original, rebuilt := range map[string]string{"a": "b", "never": "empty"} {
+		if want, got := s.do("xinfo", "stream", original, "full"), s.do("xinfo", "stream", rebuilt, "full"); !sameValue(got, want) {
+			t.Errorf("rebuilt:  %s\noriginal: %s", got, want)
+		}
+	}
+}
+
+func FuzzStreamDecoders(f *testing.F) {
+	for _, seed := range []string{"1-2", "(18446744073709551615", "+", "\x01\x02\x03abc", "\xff\xff"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if id, err := parseStreamStart(data); err == nil {
+			record := streamRecord(nil).withID(id)
+			if streamIDOfKey(id.appendKey(data)) != id || record.id() != id {
+				t.Errorf("%v does not survive encoding", id)
+			}
+		}
+		for record := streamRecord(data); len(record) > 0; {
+			if before := len(record); len(record.bytes())+len(record) >= before {
+				t.Fatal("decoding makes no progress")
+			}
+		}
+	})
+}
