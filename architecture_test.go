@@ -41,7 +41,7 @@ var mayImport = map[string][]string{
 	"server/internal/auth": {"server/internal/audit", "server/internal/password", "server/internal/reqerr",
 		"raftfsm", "shard"},
 	"server/internal/exec": {"server/internal/auth", "server/internal/reqerr", "server/internal/watch",
-		"raftfsm", "store", "shard"},
+		"raftfsm", "store", "shard", "proto/redis", "proto/resp"},
 	"server/internal/cursor": {"server/internal/reqerr"},
 	"server/internal/forward": {"server/internal/auth", "server/internal/cursor", "server/internal/reqerr",
 		"raftfsm", "store", "shard", "proto"},

@@ -29,7 +29,7 @@ type Limits struct {
 	// BatchOpsMax: operations of one batch; of an atomic one with its comparisons, and 1024 at most. Default 1024.
 	BatchOpsMax int
 	// BatchBytesMax: one batch's message, and the values of its answer, where the first value always passes.
-	// Default 16 MiB; at least a key and a value fit.
+	// Also the replies to one program of Redis commands, up to 64 MiB. Default 16 MiB; at least a key and a value fit.
 	BatchBytesMax int
 	// ScanItemsMax and ScanBytesMax: one page of a scan. The item that reaches ScanBytesMax is the page's last.
 	// Defaults 1000 and 1 MiB.

@@ -203,6 +203,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	kv := newKVService(n, execConfig(n, n.background.Go), router, n.metrics, n.cfg.Logger, n.background.Go)
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
+	ostrakapb.RegisterCommandsServer(s, kv.Commands())
 	ostrakapb.RegisterBackupServer(s, kv.Backup())
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),
 		DescribeTLS: n.describeTLS, RedisClusterAddress: n.redisClusterAddress}

@@ -126,6 +126,8 @@ func (denyAll) Authorize(exec.Caller, exec.Access) error {
 	return reqerr.Field("denied", "by the test")
 }
 
+func (denyAll) Prefixes(exec.Caller) (read, write []string, err error) { return nil, nil, nil }
+
 // No method of KV, present or future, reaches a replica without asking the Authorizer.
 func TestEveryMethodIsAuthorized(t *testing.T) {
 	node := newFakeNode(t)

@@ -94,7 +94,7 @@ func chargeResponse(ctx context.Context, cancelled <-chan struct{}, response any
 // dropValues makes the client repeat the reads of a batch that cannot be rerun because it has written too.
 func dropValues(batch *ostrakapb.BatchResponse) {
 	for i, r := range batch.GetResults() {
-		if len(r.GetGet().GetValue()) > 0 {
+		if r.ReadBytes() > 0 {
 			detail := explainer{}.Describe(kvgrpc.ErrResponseFull)
 			batch.Results[i] = &ostrakapb.OpResult{Result: &ostrakapb.OpResult_Error{Error: detail}}
 		}

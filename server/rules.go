@@ -57,6 +57,9 @@ var rules = map[string]rule{
 	pb.KV_Position_FullMethodName:      forKeys,
 	pb.KV_Watch_FullMethodName:         forKeys,
 
+	pb.Commands_Run_FullMethodName:   forKeys,
+	pb.Commands_Query_FullMethodName: forKeys,
+
 	pb.Admin_Map_FullMethodName:       forUsers,
 	pb.Admin_Status_FullMethodName:    forMonitor,
 	pb.Admin_Usage_FullMethodName:     forMonitor,

@@ -122,6 +122,7 @@ var statusTable = []statusRow{
 
 	{is: exec.ErrNoLease, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NO_LEASE, outcome: notDone},
 	{is: exec.ErrNotInteger, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_NOT_INTEGER, outcome: notDone},
+	{is: store.ErrWrongType, code: codes.FailedPrecondition, reason: ostrakapb.Reason_REASON_WRONG_TYPE, outcome: notDone},
 	{is: exec.ErrOverflow, code: codes.OutOfRange, reason: ostrakapb.Reason_REASON_OVERFLOW, outcome: notDone},
 
 	// What a context ends does not say how far it had come.

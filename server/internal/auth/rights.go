@@ -34,8 +34,8 @@ var rightOf = map[Need]struct {
 type grants struct {
 	rights      raftfsm.Rights
 	read, write keySet
-	// readPrefixes is read as the roles give it.
-	readPrefixes []string
+	// readPrefixes and writePrefixes are read and write as the roles give them.
+	readPrefixes, writePrefixes []string
 }
 
 const allRights = raftfsm.RightMonitor | raftfsm.RightAdmin | raftfsm.RightBackup
@@ -53,7 +53,7 @@ func newGrants(role raftfsm.Role) *grants {
 		role.Read, role.Rights = []string{""}, role.Rights|raftfsm.RightMonitor
 	}
 	return &grants{rights: role.Rights, read: newKeySet(role.Read), write: newKeySet(role.Write),
-		readPrefixes: role.Read}
+		readPrefixes: role.Read, writePrefixes: role.Write}
 }
 
 // Require returns an error unless the caller meets a need. action names what it wants to do.
@@ -89,14 +89,37 @@ func (id *Identity) meets(p *policy, need Need, action string) error {
 // Key returns an error unless the caller may read a key or, if write is set, write it.
 func (id *Identity) Key(key []byte, write bool) error {
 	granted, err := id.keyGrants(id.guard.policy())
-	action := "read"
-	if write {
-		action = "write"
-	}
+	action := actionOf(write)
 	if err == nil && !(write && granted.write.hasKey(key) || !write && granted.read.hasKey(key)) {
 		err = fmt.Errorf("%w: %s may not %s the key %.80q", reqerr.ErrDenied, id.name(), action, key)
 	}
 	return id.refuse(action, err)
+}
+
+// AllKeys returns an error unless the caller may read every key or, if write is set, write it.
+func (id *Identity) AllKeys(write bool) error {
+	granted, err := id.keyGrants(id.guard.policy())
+	action := actionOf(write)
+	if err == nil && !(write && granted.write.hasRange(nil, nil) || !write && granted.read.hasRange(nil, nil)) {
+		err = fmt.Errorf("%w: %s may not %s all keys", reqerr.ErrDenied, id.name(), action)
+	}
+	return id.refuse(action, err)
+}
+
+func actionOf(write bool) string {
+	if write {
+		return "write"
+	}
+	return "read"
+}
+
+// Prefixes returns the sorted prefixes of the keys that the caller may read and write. They must not be modified.
+func (id *Identity) Prefixes() (read, write []string, err error) {
+	granted, err := id.keyGrants(id.guard.policy())
+	if err != nil {
+		return nil, nil, id.refuse("read", err)
+	}
+	return granted.readPrefixes, granted.writePrefixes, nil
 }
 
 // CanRead reports whether the caller may read a key. Unlike Key, it logs no refusal.

@@ -87,6 +87,7 @@ var mayCall = map[string]string{
 	"KV/Position": readers, "KV/Set": writers, "KV/Delete": writers, "KV/Expire": writers, "KV/Persist": writers,
 	"KV/Touch": writers, "KV/Batch": writers, "KV/Atomic": writers, "KV/Pipeline": writers,
 	"KV/CompareAndSet": updaters, "KV/Increment": updaters, "KV/Append": updaters,
+	"Commands/Run": writers, "Commands/Query": readers,
 
 	"Admin/Map": anyUser, "Admin/Status": monitors, "Admin/Usage": monitors, "Admin/Bootstrap": admins,
 	"Admin/Replace": admins, "Admin/Verify": admins, "Admin/Upgrade": admins, "Admin/Configure": admins,
@@ -142,6 +143,10 @@ func sampleRequest(method string) proto.Message {
 		return &pb.AtomicRequest{ThenOps: []*pb.Op{set}}
 	case pb.KV_Pipeline_FullMethodName:
 		return pipelined(set)
+	case pb.Commands_Run_FullMethodName:
+		return runOf(0, "set app/{t}k v").GetRun()
+	case pb.Commands_Query_FullMethodName:
+		return &pb.QueryRequest{Key: appKey, Program: runOf(0, "get app/{t}k").GetRun().GetProgram()}
 	case pb.KV_Scan_FullMethodName, pb.KV_ScanView_FullMethodName:
 		return &pb.ScanRequest{Start: []byte("app/"), End: []byte("app0")}
 	case pb.KV_Watch_FullMethodName:
@@ -196,6 +201,7 @@ var commandRows = map[store.OpKind]struct {
 		CompareAndSet: &pb.CompareAndSetRequest{Key: appKey}}}, updaters},
 	store.OpBatch: {&pb.Op{Op: &pb.Op_Atomic{Atomic: &pb.AtomicRequest{
 		ThenOps: []*pb.Op{setOp(&pb.SetRequest{Key: appKey})}}}}, writers},
+	store.OpRun: {runOf(0, "set app/{t}k v"), writers},
 	store.OpRestore: {&pb.Op{Op: &pb.Op_Restore{
 		Restore: &pb.RestoreRequest{Key: appKey, Version: 1, Floor: 2}}}, admins},
 }
@@ -214,7 +220,7 @@ func TestEveryCommandAgainstEveryIdentity(t *testing.T) {
 				}
 				what, want, ops := fmt.Sprint(kind, " for ", id.kind), id.expect(row.users), []*pb.Op{row.op}
 				c.want("pipelined "+what, k.call(pb.KV_Pipeline_FullMethodName, pipelined(row.op)), want)
-				if !kind.Has(store.Compound) {
+				if !kind.Has(store.Compound) && kind != store.OpRun {
 					c.want("batched "+what, k.call(pb.KV_Batch_FullMethodName, &pb.BatchRequest{Ops: ops}), want)
 				}
 				if kind.Has(store.InBatch) {

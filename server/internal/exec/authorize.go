@@ -20,6 +20,9 @@ type Caller struct {
 type Authorizer interface {
 	// Authorize returns the error with which the request is refused, or nil.
 	Authorize(Caller, Access) error
+	// Prefixes returns the sorted prefixes of the keys that a caller may read and write, for commands whose keys are
+	// not known before they run.
+	Prefixes(Caller) (read, write []string, err error)
 }
 
 // Access is one use that a request makes of the keyspace.
@@ -36,11 +39,12 @@ type Scope uint8
 const (
 	ScopeKey     Scope = iota
 	ScopeRange         // a scan or a watch
+	ScopeAll           // every key of every database
 	ScopeShard         // no key: only how far a shard's changes have come
 	ScopeCluster       // an operation for administrators, whatever its key
 )
 
-// authorize is the one place where permissions are checked.
+// authorize checks the permissions of every request but a program; see program.go for those.
 func (c *Call) authorize(r *request) error {
 	switch {
 	case c.cfg.Authorizer == nil:
@@ -119,9 +123,19 @@ func (ByRoles) Authorize(caller Caller, a Access) error {
 		return id.Key(a.Key, a.Write)
 	case a.Scope == ScopeRange && !a.Write:
 		return id.Range(a.Key, a.End)
+	case a.Scope == ScopeAll:
+		return id.AllKeys(a.Write)
 	case a.Scope == ScopeShard && !a.Write:
 		return id.Require(auth.User, "following a shard")
 	default:
 		return id.Require(auth.Admin, "this operation")
 	}
+}
+
+// Prefixes implements Authorizer.
+func (ByRoles) Prefixes(caller Caller) (read, write []string, err error) {
+	if caller.Identity == nil {
+		return nil, nil, reqerr.ErrUnauthenticated
+	}
+	return caller.Identity.Prefixes()
 }

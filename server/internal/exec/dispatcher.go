@@ -45,9 +45,9 @@ func (e *Executor) NewDispatcher(caller Caller, receiver Receiver) *Dispatcher {
 // Begin starts a message that arrived at the given time. After an error, which is that of Executor.Begin, no request of
 // the message may be added.
 func (d *Dispatcher) Begin(ctx context.Context, received time.Time) (err error) {
-	before := d.call.routes
+	before, args := d.call.routes, d.call.args
 	d.call, err = d.executor.Begin(ctx, d.caller)
-	d.call.targets, d.received = d.targets, received
+	d.call.targets, d.call.args, d.received = d.targets, args, received
 	clear(d.targets)
 	if d.call.routes != before {
 		clear(d.lanes) // some shards may be gone
@@ -197,16 +197,16 @@ func (g *ReadGroup) Deadline() time.Time {
 	return latest
 }
 
-// CopyKeys gives the keys their own memory, so that a group that waits does not keep its whole message alive.
+// CopyKeys gives keys and programs their own memory, so that a group that waits does not keep its whole message alive.
 func (g *ReadGroup) CopyKeys() {
 	size := 0
 	for i := range g.Reads {
-		size += len(g.Reads[i].Key)
+		size += len(g.Reads[i].Key) + len(g.Reads[i].Program)
 	}
 	keys := make([]byte, 0, size)
 	for i := range g.Reads {
-		from := len(keys)
-		keys = append(keys, g.Reads[i].Key...)
-		g.Reads[i].Key = keys[from:]
+		r, from := &g.Reads[i], len(keys)
+		keys = append(append(keys, r.Key...), r.Program...)
+		r.Key, r.Program = keys[from:from+len(r.Key)], keys[from+len(r.Key):]
 	}
 }

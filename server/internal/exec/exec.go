@@ -10,7 +10,8 @@
 //
 // Nothing has been done before the last step, so every earlier error means "not done". Errors are plain Go errors
 // (see also package reqerr); the front end maps them to its protocol. exec knows nothing of single kinds of
-// operations: it reads their properties from the store's command table.
+// operations: it reads their properties from the store's command table, and those of Redis commands from package
+// redis.
 package exec
 
 import (
@@ -84,6 +85,8 @@ type Call struct {
 	// targets caches lookups for a message of many requests; nil otherwise.
 	targets map[shard.ID]target
 	session boundSession
+	// args is scratch space for the commands of programs.
+	args [][]byte
 }
 
 // Begin accepts a message, unless its deadline has passed or the node does not serve the caller's cluster. A node that
@@ -116,15 +119,13 @@ type request struct {
 
 	write       *raftfsm.Write
 	openSession bool
+	query       *Read // if it is a ReadQuery
 	watch       *watch.Spec
 }
 
 // prepare runs every step that comes before a request is submitted or read.
 func (c *Call) prepare(r *request) (target, error) {
-	if err := c.authorize(r); err != nil {
-		return target{}, err
-	}
-	if err := c.validate(r); err != nil {
+	if err := c.check(r); err != nil {
 		return target{}, err
 	}
 	to, err := c.route(r)
@@ -135,6 +136,20 @@ func (c *Call) prepare(r *request) (target, error) {
 		return target{}, reqerr.AtShard(to.shard, err)
 	}
 	return to, nil
+}
+
+// check authorizes and validates a request. For a program both take one pass over its commands.
+func (c *Call) check(r *request) error {
+	switch {
+	case r.query != nil:
+		return c.checkQuery(r.query)
+	case r.write != nil && r.write.Op.Kind == store.OpRun:
+		return c.checkRun(&r.write.Op)
+	}
+	if err := c.authorize(r); err != nil {
+		return err
+	}
+	return c.validate(r)
 }
 
 // admit decides whether a valid write may enter the log now. Reads are always admitted.

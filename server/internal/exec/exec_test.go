@@ -121,6 +121,8 @@ func (r *recorder) Authorize(_ exec.Caller, a exec.Access) error {
 	return nil
 }
 
+func (*recorder) Prefixes(exec.Caller) (read, write []string, err error) { return nil, nil, nil }
+
 func TestAuthorizerSeesEveryKeyOfARequest(t *testing.T) {
 	var asked recorder
 	cfg := exectest.NewNode(t).Config()

@@ -18,14 +18,18 @@ type ReadKind uint8
 const (
 	ReadValue ReadKind = iota // a key's value and metadata
 	ReadMeta                  // its metadata alone
+	ReadQuery                 // the replies to a program
 	// ReadKinds is the number of kinds.
 	ReadKinds
 )
 
-// Read is a read of one key.
+// Read is a read of one key, or a query that the key routes.
 type Read struct {
 	Kind ReadKind
 	Key  []byte
+	// Program is the encoded redis.Program of a ReadQuery, and rights are its caller's; see checkProgram.
+	Program []byte
+	rights  []byte
 	// Number and Deadline are for the front end that queues the read in a Dispatcher.
 	Number   uint64
 	Deadline time.Time
@@ -35,10 +39,13 @@ type Read struct {
 
 // ReadResult is what a Read found.
 type ReadResult struct {
-	Found      bool
-	Leased     bool
+	Found  bool
+	Leased bool
+	// Value holds the replies of a ReadQuery.
 	Value      []byte
 	ValueBytes int
+	// Collection is set by a ReadMeta of one.
+	Collection Collection
 	Version    store.Version
 	TTL        time.Duration // 0 if the key does not expire
 	// State is zero where a ReadValue that is not stale found its key: Version says as much, for less.
@@ -73,13 +80,18 @@ func (c *Call) prepareRead(route Route, r *Read, d raftfsm.Demand) (target, erro
 	if d != (raftfsm.Demand{Level: d.Level}) {
 		r.demand = new(d)
 	}
-	return c.prepare(&request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key}})
+	q := request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key}}
+	if r.Kind == ReadQuery {
+		q.query = r
+	}
+	return c.prepare(&q)
 }
 
 // View is a shard's store, opened for reads at one level. It is for one goroutine at a time.
 type View struct {
 	shard  shard.ID
 	reader Reader
+	limits *Limits
 	stale  bool
 	age    time.Duration
 }
@@ -90,7 +102,7 @@ func (t target) open(ctx context.Context, d raftfsm.Demand) (View, error) {
 	if err != nil {
 		return View{}, readError(t.shard, err)
 	}
-	v := View{shard: t.shard, reader: reader, stale: d.Level == raftfsm.Stale}
+	v := View{shard: t.shard, reader: reader, limits: t.limits, stale: d.Level == raftfsm.Stale}
 	if age, known := reader.Age(); known {
 		v.age = max(age, 1)
 	}
@@ -119,6 +131,9 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 	case err != nil:
 	case r.Kind == ReadMeta:
 		meta, result.Found, err = v.reader.Peek(r.Key)
+	case r.Kind == ReadQuery:
+		result.Value, err = v.reader.Query(r.Key, r.Program, r.rights, v.limits.Sizes.ValueBytesMax,
+			v.limits.replyBytesMax(), dst)
 	default:
 		result.Value, meta, result.Found, err = v.reader.Get(r.Key, dst)
 	}
@@ -127,12 +142,28 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 	}
 	if result.Found {
 		result.Version, result.TTL = meta.Version, v.reader.TTL(meta)
-		result.ValueBytes, result.Leased = meta.ValueBytes, meta.Lease != ""
+		result.Leased, result.Collection = meta.Lease != "", collectionOf(meta)
+		if !meta.Typed {
+			result.ValueBytes = meta.ValueBytes
+		}
 	}
 	if !result.Found || v.stale || r.Kind == ReadMeta {
 		result.State = v.state(meta.Version)
 	}
 	return nil
+}
+
+// Collection is what the native protocol shows of a collection. It is zero for a key with a value.
+type Collection struct {
+	Type   string
+	Length int64
+}
+
+func collectionOf(m store.Meta) Collection {
+	if !m.Typed {
+		return Collection{}
+	}
+	return Collection{Type: m.Type.String(), Length: m.Length}
 }
 
 // meets checks a read's demand. If the slot is not served here, that is the better answer: the demand may be meant for

@@ -27,6 +27,7 @@ type Reader interface {
 	Warm(keys [][]byte)
 	Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error)
 	Peek(key []byte) (m store.Meta, ok bool, err error)
+	Query(key, program, rights []byte, valueBytesMax, replyBytesMax int, dst []byte) ([]byte, error)
 	OnWait(func())
 	TTL(store.Meta) time.Duration
 	WallOffset() store.Time
@@ -34,7 +35,8 @@ type Reader interface {
 	CheckSlots(slotsVersion uint64) error
 	Seen(latest store.Version) raftfsm.Seen
 	Age() (age time.Duration, known bool)
-	Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) (next []byte, more bool)
+	// Scan leaves out reserved keys, unless all is set.
+	Scan(from, to []byte, all bool, limit int, fn func(key, value []byte, m store.Meta) bool) (next []byte, more bool)
 	Freeze(from, to []byte) (*store.RangeView, error)
 }
 
@@ -59,6 +61,10 @@ func (g groupReplica) Open(ctx context.Context, d raftfsm.Demand) (Reader, error
 
 type groupReader struct{ *raftfsm.Read }
 
-func (r groupReader) Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
+func (r groupReader) Scan(from, to []byte, all bool, limit int,
+	fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
+	if all {
+		return r.Store.ScanAll(from, to, limit, 0, fn)
+	}
 	return r.Store.Scan(from, to, limit, 0, fn)
 }

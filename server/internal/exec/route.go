@@ -32,6 +32,7 @@ var ErrNeverApplied = errors.New("the write was never applied")
 type target struct {
 	shard   shard.ID
 	replica Replica
+	limits  *Limits
 	// slotsEpoch and slotsVersion are the shard's in the node's map, and slots is what the replica has applied.
 	slotsEpoch   shard.Epoch
 	slotsVersion uint64
@@ -56,7 +57,7 @@ func (c *Call) route(r *request) (target, error) {
 			return to, c.noReplica(id)
 		}
 		described, _ := c.routes.Shard(id)
-		to.shard, to.slots = id, to.replica.SlotsState()
+		to.shard, to.slots, to.limits = id, to.replica.SlotsState(), &c.cfg.Limits
 		to.slotsEpoch, to.slotsVersion = described.SlotsEpoch, described.SlotsVersion
 		if c.targets != nil {
 			c.targets[id] = to

@@ -33,7 +33,10 @@ type Scan struct {
 	Start, End []byte
 	KeysOnly   bool
 	// Bulk allows a page bulkFactor times as many items, though no more bytes, for a caller that reads them all.
-	Bulk   bool
+	Bulk bool
+	// Stored lists the items as the store holds them, for a backup: with reserved keys, and with the head of a
+	// collection as its value. A Snapshot ignores it.
+	Stored bool
 	Demand raftfsm.Demand
 }
 
@@ -43,8 +46,9 @@ type Item struct {
 	Version    store.Version
 	TTL        time.Duration
 	// Deadline is the end of TTL by the wall clock, in milliseconds since the Unix epoch; 0 if there is none.
-	Deadline int64
-	Lease    string
+	Deadline   int64
+	Lease      string
+	Collection Collection
 }
 
 // Page describes a page whose items were passed to a callback.
@@ -67,7 +71,7 @@ func (c *Call) Scan(ctx context.Context, q Scan, limit uint32, yield func(Item))
 	if q.Bulk {
 		limits.ScanItemsMax = min(limits.ScanItemsMax, math.MaxInt/bulkFactor) * bulkFactor
 	}
-	next, more := view.reader.Scan(q.Start, q.End, limits.pageItems(limit), limits.visitor(&view, q.KeysOnly, yield))
+	next, more := view.reader.Scan(q.Start, q.End, q.Stored, limits.pageItems(limit), limits.visitor(&view, &q, yield))
 	return Page{More: more, Next: next, State: view.state(0)}, to.checkSlots(view.reader)
 }
 
@@ -83,6 +87,9 @@ func (c *Call) openScan(ctx context.Context, q *Scan) (to target, view View, err
 		q.Demand.MaxAge = time.Nanosecond
 	}
 	access := Access{Scope: ScopeRange, Key: q.Start, End: q.End}
+	if q.Stored {
+		access = Access{Scope: ScopeAll}
+	}
 	if to, err = c.prepare(&request{shard: q.Shard, route: q.Route, access: access}); err != nil {
 		return to, view, err
 	}
@@ -107,18 +114,18 @@ func (l *Limits) pageItems(asked uint32) int {
 
 // visitor returns the store's callback for one page. The item that reaches ScanBytesMax is included, so that a scan
 // can pass a value of any size.
-func (l *Limits) visitor(view *View, keysOnly bool, yield func(Item)) func(key, value []byte, m store.Meta) bool {
+func (l *Limits) visitor(view *View, q *Scan, yield func(Item)) func(key, value []byte, m store.Meta) bool {
 	size, offset := 0, view.reader.WallOffset()
 	return func(key, value []byte, m store.Meta) bool {
-		if keysOnly {
-			value = nil
+		item := Item{Key: key, Value: value, Version: m.Version, Lease: m.Lease, Collection: collectionOf(m)}
+		if q.KeysOnly || m.Typed && !q.Stored {
+			item.Value = nil
 		}
-		item := Item{Key: key, Value: value, Version: m.Version, Lease: m.Lease}
 		if m.ExpiresAt != 0 {
 			item.TTL, item.Deadline = view.reader.TTL(m), int64(m.ExpiresAt+offset)
 		}
 		yield(item)
-		size += len(key) + len(value)
+		size += len(key) + len(item.Value)
 		return size < l.ScanBytesMax
 	}
 }
@@ -126,12 +133,12 @@ func (l *Limits) visitor(view *View, keysOnly bool, yield func(Item)) func(key, 
 // Snapshot is a scan whose pages all show one point in time. That point was confirmed when the snapshot was opened, so
 // later changes of leadership do not matter.
 type Snapshot struct {
-	limits   *Limits
-	view     View
-	frozen   *store.RangeView
-	keysOnly bool
-	state    State
-	expiry   *time.Timer
+	limits *Limits
+	view   View
+	frozen *store.RangeView
+	scan   Scan
+	state  State
+	expiry *time.Timer
 }
 
 // OpenSnapshot starts a scan at one point in time. The caller must close it.
@@ -153,7 +160,7 @@ func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
 		frozen.Close()
 		return nil, err
 	}
-	return &Snapshot{limits: &c.cfg.Limits, view: view, frozen: frozen, keysOnly: q.KeysOnly,
+	return &Snapshot{limits: &c.cfg.Limits, view: view, frozen: frozen, scan: Scan{KeysOnly: q.KeysOnly},
 		state: view.state(frozen.Version()),
 		// The timer frees the snapshot even while the front end is blocked on a client that reads nothing.
 		expiry: time.AfterFunc(SnapshotLifetime, frozen.Close)}, nil
@@ -161,7 +168,7 @@ func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
 
 // Next passes the next page to yield, as Call.Scan does. Errors: ErrSnapshotExpired, store.ErrViewBroken.
 func (s *Snapshot) Next(limit uint32, yield func(Item)) (Page, error) {
-	more, err := s.frozen.Scan(s.limits.pageItems(limit), s.limits.visitor(&s.view, s.keysOnly, yield))
+	more, err := s.frozen.Scan(s.limits.pageItems(limit), s.limits.visitor(&s.view, &s.scan, yield))
 	if errors.Is(err, store.ErrViewClosed) {
 		err = ErrSnapshotExpired
 	}

@@ -25,11 +25,13 @@ const (
 	LimitAppended = "batch_appended_bytes_max"
 	// LimitShardBytes bounds the keys and values of one shard. It is also named when a shard has too many keys.
 	LimitShardBytes = "shard_bytes_max"
-	LimitLeaseName  = "lease_name_bytes_max"
-	LimitLeaseKeys  = "lease_keys_max"
-	LimitLeaseBytes = "lease_bytes_max"
-	LimitScanViews  = "scan_views_max"
-	LimitUsedKeys   = "used_keys_max"
+	// LimitProgramBytes bounds a program to what one log entry can carry.
+	LimitProgramBytes = "program_bytes_max"
+	LimitLeaseName    = "lease_name_bytes_max"
+	LimitLeaseKeys    = "lease_keys_max"
+	LimitLeaseBytes   = "lease_bytes_max"
+	LimitScanViews    = "scan_views_max"
+	LimitUsedKeys     = "used_keys_max"
 )
 
 // EntryValuesMax bounds the values of one operation together: it is what one log entry can carry.
@@ -60,7 +62,14 @@ func (c *Call) validate(r *request) error {
 	case r.watch != nil:
 		return limits.validateWatch(r.watch)
 	case r.access.Scope == ScopeKey:
-		return limits.Sizes.CheckKey(r.access.Key)
+		return cmp.Or(limits.Sizes.CheckKey(r.access.Key), checkNotReserved("key", r.access.Key))
+	}
+	return nil
+}
+
+func checkNotReserved(field string, key []byte) error {
+	if shard.IsReserved(key) {
+		return reqerr.Field(field, "begins with the 16 bytes that are reserved for the database's own keys")
 	}
 	return nil
 }
@@ -83,10 +92,16 @@ func (l *Limits) validateSimple(op *store.Op) error {
 			return err
 		}
 	}
-	if err := l.Sizes.CheckOp(op); err != nil {
+	sizes := l.Sizes
+	if op.Kind == store.OpRestore && (op.Backup.Typed || shard.IsReserved(op.Key)) {
+		sizes = store.MaxLimits() // a page may hold a member of the greatest size, and more
+	} else if err := cmp.Or(checkNotReserved("key", op.Key), checkNotReserved("lease", op.Lease)); err != nil {
 		return err
 	}
-	op.ValueBytesMax = l.Sizes.ValueBytesMax
+	if err := sizes.CheckOp(op); err != nil {
+		return err
+	}
+	op.ValueBytesMax = sizes.ValueBytesMax
 	return reqerr.CheckLimit(LimitCompareAndSet, len(op.Old)+len(op.Value), EntryValuesMax)
 }
 
@@ -114,7 +129,9 @@ func (l *Limits) validateBatch(b *store.Batch) error {
 		return err
 	}
 	for i := range b.If {
-		if err := cmp.Or(l.Sizes.CheckKey(b.If[i].Key), l.Sizes.CheckValue(b.If[i].Value)); err != nil {
+		key := b.If[i].Key
+		if err := cmp.Or(l.Sizes.CheckKey(key), checkNotReserved("key", key),
+			l.Sizes.CheckValue(b.If[i].Value)); err != nil {
 			return Within("compare", i, err)
 		}
 	}

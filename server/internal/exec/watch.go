@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -86,8 +87,7 @@ func (c *Call) OpenWatch(id shard.ID, address string) (*WatchStream, error) {
 // Create starts a watch, or sends the client the reason why not. An error means that the whole stream must end, so
 // that the client continues on another replica.
 func (s *WatchStream) Create(ctx context.Context, spec watch.Spec) error {
-	access := Access{Scope: ScopeRange, Key: spec.Start, End: spec.End}
-	to, err := s.call.prepare(&request{shard: s.shard, access: access, watch: &spec})
+	to, err := s.call.prepare(&request{shard: s.shard, access: watchAccess(&spec), watch: &spec})
 	if err == nil && spec.After.Version > s.Applied().Version {
 		err = catchUp(ctx, to.replica, spec.After.Version)
 	}
@@ -99,6 +99,32 @@ func (s *WatchStream) Create(ctx context.Context, spec watch.Spec) error {
 		return nil
 	}
 	return s.Stream.Create(spec)
+}
+
+// watchAccess returns what a watch reads. Reserved keys that stand for a range of names need the right to read those
+// names. Any other reserved keys need the right to read all keys.
+func watchAccess(spec *watch.Spec) Access {
+	if !spec.SeesReserved() {
+		return Access{Scope: ScopeRange, Key: spec.Start, End: spec.End}
+	}
+	if name, ok := nameIn(spec.Start); ok && len(name) > 0 && !spec.Stored {
+		if end, ok := bytes.CutPrefix(spec.End, spec.Start[:len(spec.Start)-len(name)]); ok && len(end) > 0 {
+			return Access{Scope: ScopeRange, Key: name, End: end}
+		}
+	}
+	return Access{Scope: ScopeRange} // unlike ScopeAll, it ends the stream if the right is revoked
+}
+
+// nameIn returns the key name or channel with which a reserved key ends, if roles' prefixes apply to it.
+func nameIn(key []byte) (name []byte, ok bool) {
+	if channel, ok := shard.SplitMessageKey(key); ok {
+		return channel, true
+	}
+	db, name, ok := shard.SplitEventKey(key)
+	if !ok {
+		db, name, ok = shard.SplitStoredKey(key)
+	}
+	return name, ok && db < shard.Databases
 }
 
 // catchUp waits until a replica has reached a version. If the shard itself has not, the version comes from another

@@ -73,6 +73,8 @@ func refusal(op *store.Op, status store.Status) error {
 		return ErrNotInteger
 	case store.StatusOverflow:
 		return ErrOverflow
+	case store.StatusWrongType:
+		return store.ErrWrongType
 	case store.StatusTooLarge:
 		return &reqerr.LimitError{Limit: store.LimitValueBytes, Max: op.ValueBytesMax}
 	case store.StatusFull:

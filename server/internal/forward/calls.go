@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -38,9 +37,9 @@ func (r *Router) Invoke(ctx context.Context, q, response proto.Message) error {
 
 func (r *Router) invoke(ctx context.Context, q request, response proto.Message, full func() <-chan struct{}) *Error {
 	t := r.newRetrier(ctx, accessOf(q))
-	name := strings.TrimSuffix(string(q.ProtoReflect().Descriptor().Name()), "Request")
+	_, method := pb.UnaryMethod(q.ProtoReflect().Descriptor())
 	return t.run(ctx, func() request { return q }, func() *Error {
-		return t.call(ctx, "/"+pb.KV_ServiceDesc.ServiceName+"/"+name, atLevel(q, t.access), response, full)
+		return t.call(ctx, method, atLevel(q, t.access), response, full)
 	})
 }
 
@@ -189,7 +188,7 @@ func (g *group) attempt(ctx context.Context, t *retrier) (refusal *Error) {
 	// A read that is dropped here is repeated when the receiver has space. So are those that a node left out of a full
 	// response, which it reports as overload.
 	streamed := m.Full != nil && t.access != write
-	hasValue := func(r *pb.OpResult) bool { return len(r.GetGet().GetValue()) > 0 }
+	hasValue := func(r *pb.OpResult) bool { return r.ReadBytes() > 0 }
 	partial := streamed && slices.ContainsFunc(results, hasValue)
 	left := g.calls[:0]
 	for i, c := range g.calls {

@@ -269,7 +269,7 @@ func (f *follower) follow(ctx context.Context, t *retrier) *Error {
 	// Await makes the replica respond at once. HTTP/2 flow control takes the place of credit.
 	first := &pb.WatchRequest{Shard: uint32(f.shard), Await: new(pb.Position), Create: []*pb.WatchCreate{{
 		Start: c.GetStart(), End: c.GetEnd(), Previous: c.GetPrevious(), WithoutValues: c.GetWithoutValues(),
-		Behind: f.at.Message(), Credit: math.MaxInt64, Markers: true}}}
+		Behind: f.at.Message(), Credit: math.MaxInt64, Markers: true, Stored: c.GetStored()}}}
 	s, response, err := openStream[pb.WatchRequest, pb.WatchResponse](ctx, t, pb.KV_Watch_FullMethodName, first)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// request is a request of KV for one shard. It is known by its fields, so that a new operation needs nothing here.
+// request is a request for one shard. It is known by its fields, so that a new operation needs nothing here.
 type request interface{ proto.Message }
 
 // fieldOf returns the field of an operation that is set.
@@ -104,7 +104,7 @@ func atLevel(q request, a access) request {
 
 func writeReturnsValues(q request) bool {
 	switch q := q.(type) {
-	case *pb.AtomicRequest:
+	case *pb.AtomicRequest, *pb.RunRequest:
 		return true
 	case interface{ GetReturnPrevious() bool }:
 		return q.GetReturnPrevious()

@@ -36,7 +36,7 @@ func (b backupService) Scan(ctx context.Context, r *pb.BackupScanRequest) (*pb.B
 	if err != nil {
 		return nil, err
 	}
-	scan.Bulk = true
+	scan.Bulk, scan.Stored = true, true
 	buffer := pageBuffers.Get().(*[]byte)
 	defer pageBuffers.Put(buffer)
 	records, response := (*buffer)[:0], new(pb.BackupScanResponse)
@@ -45,6 +45,9 @@ func (b backupService) Scan(ctx context.Context, r *pb.BackupScanRequest) (*pb.B
 			return
 		}
 		record := pb.BackupRecord{Key: item.Key, Value: item.Value, Version: uint64(item.Version)}
+		if item.Collection.Type != "" {
+			record.Type = pb.ValueType_VALUE_TYPE_HEAD
+		}
 		if item.Lease == "" {
 			record.DeadlineMs = item.Deadline
 		} else {

@@ -73,6 +73,8 @@ func restrictBatch(op *store.Op) error {
 	switch {
 	case op.Kind.Has(store.Compound):
 		return reqerr.Field("atomic", "is not supported in Batch: use Atomic or Pipeline")
+	case op.Kind == store.OpRun:
+		return reqerr.Field("run", "is not supported in Batch: use Commands.Run or Pipeline")
 	case op.ReturnsValue():
 		return reqerr.Field("return_previous", "is not supported in Batch: use a unary call or Pipeline")
 	}
@@ -82,7 +84,7 @@ func restrictBatch(op *store.Op) error {
 // ReadOnly reports whether a unary request may return much data and can safely be carried out twice.
 func ReadOnly(request any) bool {
 	switch r := request.(type) {
-	case *pb.GetRequest, *pb.ScanRequest, *pb.BackupScanRequest:
+	case *pb.GetRequest, *pb.QueryRequest, *pb.ScanRequest, *pb.BackupScanRequest:
 		return true
 	case *pb.BatchRequest:
 		return !slices.ContainsFunc(r.GetOps(), func(op *pb.Op) bool {

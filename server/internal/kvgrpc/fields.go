@@ -87,6 +87,14 @@ type keyReadRequest interface {
 	GetKey() []byte
 }
 
+func decodeKeyRead(r keyReadRequest, kind exec.ReadKind) exec.Read {
+	read := exec.Read{Kind: kind, Key: r.GetKey()}
+	if query, ok := r.(*pb.QueryRequest); ok {
+		read.Program = query.GetProgram()
+	}
+	return read
+}
+
 // decodeRead is decodeDemand for a request that has a call of its own, and so a header that counts.
 func decodeRead(r readRequest) (raftfsm.Demand, error) {
 	d, err := decodeDemand(r)

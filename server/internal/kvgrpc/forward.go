@@ -46,7 +46,7 @@ func (s *Service) forwardBatch(ctx context.Context, r *pb.BatchRequest) (*pb.Bat
 	var unanswered sync.WaitGroup
 	unanswered.Add(len(results))
 	done := func(c forward.Call, result *pb.OpResult) {
-		if size := len(result.GetGet().GetValue()); size > 0 && !values.take(size) {
+		if size := result.ReadBytes(); size > 0 && !values.take(size) {
 			result = errorResult(s.cfg.Explainer.Describe(ErrResponseFull))
 		}
 		results[c.Number] = result

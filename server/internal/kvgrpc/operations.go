@@ -24,6 +24,12 @@ func operationTable() []operation {
 		storeRow("Set", (*pb.Op).GetSet, decodeSet, func(o outcome) *pb.OpResult {
 			return &pb.OpResult{Result: &pb.OpResult_Set{Set: encodeSet(o)}}
 		}, store.OpSet, store.OpAttach),
+		storeRow("Run", (*pb.Op).GetRun, decodeRun, func(o outcome) *pb.OpResult {
+			return &pb.OpResult{Result: &pb.OpResult_Run{Run: encodeRun(o)}}
+		}, store.OpRun).ofCommands(),
+		readRow("Query", (*pb.Op).GetQuery, exec.ReadQuery, func(r *exec.ReadResult) *pb.OpResult {
+			return &pb.OpResult{Result: &pb.OpResult_Query{Query: encodeQuery(r)}}
+		}).ofCommands(),
 		storeRow("Delete", (*pb.Op).GetDelete, decodeDelete, func(o outcome) *pb.OpResult {
 			return &pb.OpResult{Result: &pb.OpResult_Delete{Delete: encodeDelete(o)}}
 		}, store.OpDelete),
@@ -86,7 +92,7 @@ func (s *Service) TTL(ctx context.Context, r *pb.TTLRequest) (*pb.TTLResponse, e
 func encodeTTL(r *exec.ReadResult) *pb.TTLResponse {
 	return &pb.TTLResponse{Found: r.Found, Version: uint64(r.Version), TtlMs: r.TTL.Milliseconds(),
 		ValueSize: int64(r.ValueBytes), SeenVersion: uint64(r.State.Seen.Version), SeenIndex: r.State.Seen.Index,
-		AgeUs: microsUp(r.State.Age)}
+		AgeUs: microsUp(r.State.Age), Type: r.Collection.Type, Length: r.Collection.Length}
 }
 
 // Set implements pb.KVServer.
@@ -226,7 +232,7 @@ func encodeTouch(o outcome) *pb.TouchResponse {
 func decodeRestore(op *store.Op, r *pb.RestoreRequest) error {
 	op.Kind, op.Key, op.Value, op.Lease = store.OpRestore, r.GetKey(), r.GetValue(), r.GetLease()
 	op.Backup = &store.BackupItem{Version: store.Version(r.GetVersion()), ExpiresAt: store.Time(r.GetDeadlineMs()),
-		Floor: store.Version(r.GetFloor())}
+		Floor: store.Version(r.GetFloor()), Typed: r.GetHead()}
 	switch {
 	case op.Backup.Floor > store.VersionFloorMax:
 		return reqerr.Field("floor", "must be at most 2^62")

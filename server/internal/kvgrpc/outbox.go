@@ -85,7 +85,7 @@ func (o *outbox) take() (message *pb.PipelineFrame, count int) {
 	return message, count
 }
 
-// answerWriter encodes answers into one chunk. Plain Gets and Sets are encoded without allocating.
+// answerWriter encodes answers into one chunk. Gets, plain Sets and programs are encoded without allocating.
 type answerWriter struct {
 	pipeline *pipeline
 	chunk
@@ -112,12 +112,16 @@ func (a *answerWriter) write(w *raftfsm.Write) {
 	}
 	a.served(w.Number)
 	a.tally.Add(service.durations.ofWrite(w), codes.OK, w.Received)
-	if w.Op.Kind == store.OpSet && !w.Op.ReturnPrevious {
+	switch {
+	case w.Op.Kind == store.OpSet && !w.Op.ReturnPrevious:
 		a.count++
 		*a.buf = pb.AppendSetAnswer(*a.buf, w.Number, w.Result.Status == store.StatusOK, uint64(w.Result.Version))
-		return
+	case w.Op.Kind == store.OpRun:
+		a.count++
+		*a.buf = pb.AppendRunAnswer(*a.buf, w.Number, w.Result.Previous, uint64(w.Result.Version))
+	default:
+		a.append(w.Number, encodeOutcome(outcome{w.Result, &w.Op, service.cfg.Explainer}))
 	}
-	a.append(w.Number, encodeOutcome(outcome{w.Result, &w.Op, service.cfg.Explainer}))
 }
 
 // read carries out a read and answers it. After an error, which a panic becomes too, it has not answered.
@@ -128,10 +132,14 @@ func (a *answerWriter) read(view *exec.View, r *exec.Read, received time.Time) (
 		return err
 	}
 	a.value = found.Value
-	if r.Kind == exec.ReadValue {
+	switch r.Kind {
+	case exec.ReadValue:
 		a.count++
 		*a.buf = pb.AppendGetAnswer(*a.buf, r.Number, encodeGet(&found))
-	} else {
+	case exec.ReadQuery:
+		a.count++
+		*a.buf = pb.AppendQueryAnswer(*a.buf, r.Number, encodeQuery(&found))
+	default:
 		a.append(r.Number, byReadKind[r.Kind].read.encode(new(found))) // a copy, so that found stays on the stack
 	}
 	a.served(r.Number)

@@ -41,16 +41,22 @@ const (
 	callOverhead = 64
 	// resultEstimate is added for a write that returns values, whose size is not known yet.
 	resultEstimate = 256 << 10
+	// repliesEstimate is added for a run instead. Nearly all replies are a few bytes, and a Redis port has a run in
+	// flight for each of its connections.
+	repliesEstimate = 8 << 10
 )
 
-func readCost(r *exec.Read) int { return callOverhead + len(r.Key) }
+func readCost(r *exec.Read) int { return callOverhead + len(r.Key) + len(r.Program) }
 
 func writeCost(op *store.Op) int {
 	if op.Batch != nil {
 		return callOverhead*op.Batch.Len() + op.Batch.Bytes() + resultEstimate
 	}
 	cost := callOverhead + len(op.Key) + len(op.Value) + len(op.Old) + len(op.Lease)
-	if op.ReturnsValue() {
+	switch {
+	case op.Kind == store.OpRun:
+		cost += repliesEstimate
+	case op.ReturnsValue():
 		cost += resultEstimate
 	}
 	return cost
@@ -247,13 +253,22 @@ func (p *pipeline) recoverCall(err *error) {
 	}
 }
 
-// detach copies the key and value of a Set that is a small part of a large message. pb.OpReader leaves them pointing
+// detach copies the bytes of a Set or a Run that is a small part of a large message. pb.OpReader leaves them pointing
 // into the message, which would stay in memory for as long as the write waits.
 func detach(op *pb.Op, messageBytes int) {
 	const largeMessage, smallPart = 64 << 10, 8
-	set := op.GetSet()
-	if set != nil && messageBytes > largeMessage && messageBytes > smallPart*(len(set.Key)+len(set.Value)) {
-		set.Key, set.Value = bytes.Clone(set.Key), bytes.Clone(set.Value)
+	if messageBytes <= largeMessage {
+		return
+	}
+	clone := func(key, value *[]byte) {
+		if messageBytes > smallPart*(len(*key)+len(*value)) {
+			*key, *value = bytes.Clone(*key), bytes.Clone(*value)
+		}
+	}
+	if set := op.GetSet(); set != nil {
+		clone(&set.Key, &set.Value)
+	} else if run := op.GetRun(); run != nil {
+		clone(&run.Key, &run.Program)
 	}
 }
 

@@ -55,7 +55,8 @@ func (s *Service) beginScan(ctx context.Context, r *pb.ScanRequest) (call exec.C
 func appendItems(r *pb.ScanResponse) func(exec.Item) {
 	return func(item exec.Item) {
 		r.Items = append(r.Items, &pb.Item{Key: bytes.Clone(item.Key), Value: bytes.Clone(item.Value),
-			Version: uint64(item.Version), TtlMs: item.TTL.Milliseconds(), Lease: []byte(item.Lease)})
+			Version: uint64(item.Version), TtlMs: item.TTL.Milliseconds(), Lease: []byte(item.Lease),
+			Type: item.Collection.Type, Length: item.Collection.Length})
 	}
 }
 

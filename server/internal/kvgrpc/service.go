@@ -1,4 +1,4 @@
-// Package kvgrpc serves the gRPC service KV in front of package exec.
+// Package kvgrpc serves the gRPC services KV, Commands and Backup in front of package exec.
 //
 // It translates between protobuf messages and exec's requests, and applies flow control to streams. It makes no
 // decision about a request that another protocol would have to repeat. Handlers return plain Go errors, which the
@@ -108,7 +108,7 @@ func unaryRead[Q keyReadRequest, R any](ctx context.Context, s *Service, request
 		return nil, err
 	}
 	route := decodeRoute(request.GetHeader(), request.GetHeader())
-	result, err := call.Read(ctx, route, exec.Read{Kind: kind, Key: request.GetKey()}, demand)
+	result, err := call.Read(ctx, route, decodeKeyRead(request, kind), demand)
 	if err != nil {
 		return forwardOrFail[R](ctx, s, request, request.GetHeader().GetEpoch(), err)
 	}

@@ -1,13 +1,13 @@
 package kvgrpc
 
 import (
+	"cmp"
 	"errors"
 	"runtime"
 	"slices"
 	"testing"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -56,7 +56,6 @@ func heapBytes() int {
 
 // Every field of Op, every kind in the store's table and every kind of read has one row, whose parts belong together.
 func TestEveryOperationHasACompleteRow(t *testing.T) {
-	methods := pb.File_ostraka_v1_kv_proto.Services().ByName("KV").Methods()
 	fields := new(pb.Op).ProtoReflect().Descriptor().Fields()
 	if len(operations) != fields.Len() {
 		t.Errorf("%d rows for %d fields of Op", len(operations), fields.Len())
@@ -69,9 +68,9 @@ func TestEveryOperationHasACompleteRow(t *testing.T) {
 			t.Errorf("%s has no row in operationTable", field.Name())
 			continue
 		}
-		method := methods.ByName(protoreflect.Name(row.method))
+		method, path := pb.UnaryMethod(field.Message())
 		// Restore is newer than the service, to which no method can be added.
-		if row.method != "Restore" && (method == nil || method.Input() != field.Message()) {
+		if row.method != "Restore" && path != "/"+cmp.Or(row.service, "ostraka.v1.KV")+"/"+row.method {
 			t.Errorf("%s: %q is not its unary method", field.Name(), row.method)
 			continue
 		}
@@ -118,7 +117,7 @@ func emptyResults(t *testing.T, row *operation, op *pb.Op) (results []*pb.OpResu
 
 func TestUnknownOperationsAreErrors(t *testing.T) {
 	unknown := new(pb.Op)
-	unknown.ProtoReflect().SetUnknown([]byte{14<<3 | 2, 0})
+	unknown.ProtoReflect().SetUnknown([]byte{15<<3 | 2, 0})
 	if _, err := enqueue(nil, unknown, new(envelope)); !errors.Is(err, errUnknownOperation) {
 		t.Errorf("alone: %v", err)
 	}

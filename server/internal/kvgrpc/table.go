@@ -1,6 +1,7 @@
 package kvgrpc
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 // operation is one row of operationTable: how one field of pb.Op maps to a request, and its result to a pb.OpResult.
 type operation struct {
 	method  string // the unary method, which also labels the operation's metrics
+	service string // the method's, if that is not KV
 	matches func(*pb.Op) bool
 	// read is set if the operation is a read when it stands alone.
 	read *readAdapter
@@ -24,7 +26,7 @@ type operation struct {
 
 type readAdapter struct {
 	kind   exec.ReadKind
-	decode func(*pb.Op) (header *pb.Header, key []byte, d raftfsm.Demand, err error)
+	decode func(*pb.Op) (header *pb.Header, r exec.Read, d raftfsm.Demand, err error)
 	encode func(*exec.ReadResult) *pb.OpResult
 }
 
@@ -49,10 +51,10 @@ func readRow[Q interface {
 	keyReadRequest
 }](method string, field func(*pb.Op) Q, kind exec.ReadKind, encode func(*exec.ReadResult) *pb.OpResult) operation {
 	return operation{method: method, matches: isSet(field), read: &readAdapter{kind: kind, encode: encode,
-		decode: func(op *pb.Op) (*pb.Header, []byte, raftfsm.Demand, error) {
+		decode: func(op *pb.Op) (*pb.Header, exec.Read, raftfsm.Demand, error) {
 			request := field(op)
 			d, err := decodeDemand(request)
-			return request.GetHeader(), request.GetKey(), d, err
+			return request.GetHeader(), decodeKeyRead(request, kind), d, err
 		}}}
 }
 
@@ -71,6 +73,12 @@ func storeRow[Q interface {
 // with adds to a read how it runs inside an atomic batch.
 func (o operation) with(inAtomic operation) operation {
 	o.store = inAtomic.store
+	return o
+}
+
+// ofCommands marks an operation whose unary method belongs to the service Commands.
+func (o operation) ofCommands() operation {
+	o.service = pb.Commands_ServiceDesc.ServiceName
 	return o
 }
 
@@ -146,11 +154,11 @@ func enqueue(d *exec.Dispatcher, op *pb.Op, env *envelope) (cost int, err error)
 		return 0, errUnknownOperation
 	}
 	if row.read != nil {
-		header, key, demand, err := row.read.decode(op)
+		header, read, demand, err := row.read.decode(op)
 		if err != nil {
 			return 0, err
 		}
-		read := exec.Read{Kind: row.read.kind, Key: key, Number: env.number, Deadline: env.deadline}
+		read.Number, read.Deadline = env.number, env.deadline
 		return readCost(&read), d.AddRead(decodeRoute(env.header, header), read, demand, env.remaining)
 	}
 	w := exec.NewWrite()
@@ -199,9 +207,8 @@ func (d *durations) ofWrite(w *raftfsm.Write) *latency.Method { return d.byStore
 func (d *durations) ofRead(r *exec.Read) *latency.Method      { return d.byReadKind[r.Kind] }
 
 func (d *durations) ofRow(row *operation) *latency.Method {
-	method := "Unknown"
-	if row != nil {
-		method = row.method
+	if row == nil {
+		return d.histogram.Method(pb.KV_ServiceDesc.ServiceName, "Unknown")
 	}
-	return d.histogram.Method(pb.KV_ServiceDesc.ServiceName, method)
+	return d.histogram.Method(cmp.Or(row.service, pb.KV_ServiceDesc.ServiceName), row.method)
 }

@@ -106,7 +106,7 @@ func handleWatchRequest(ctx context.Context, watches *exec.WatchStream, r *pb.Wa
 	for _, c := range r.GetCreate() {
 		spec := watch.Spec{Number: c.GetWatch(), Start: c.GetStart(), End: c.GetEnd(), Credit: c.GetCredit(),
 			After: decodePosition(c.GetBehind()), Previous: c.GetPrevious(), KeysOnly: c.GetWithoutValues(),
-			Markers: c.GetMarkers()}
+			Markers: c.GetMarkers(), Stored: c.GetStored()}
 		if err := watches.Create(ctx, spec); err != nil {
 			return err
 		}
@@ -133,13 +133,14 @@ type watchSink struct {
 	message   *pb.WatchResponse
 }
 
-func (s *watchSink) Change(number uint64, c *store.Change) {
+func (s *watchSink) Change(number uint64, c *store.Change, collection string) {
 	m := s.message
 	if n := len(m.Changes); n == 0 || m.Changes[n-1].Watch != number {
 		m.Changes = append(m.Changes, &pb.WatchChanges{Watch: number})
 	}
 	last := m.Changes[len(m.Changes)-1]
-	last.Changes = append(last.Changes, encodeChange(c, s.watches.WallOffset()))
+	change := encodeChange(c, s.watches.WallOffset())
+	change.Type, last.Changes = collection, append(last.Changes, change)
 }
 
 func (s *watchSink) End(end watch.End) {

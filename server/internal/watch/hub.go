@@ -274,8 +274,9 @@ func (h *hub) matchLocked(x *index, from uint64) (uint64, error) {
 		} else {
 			h.matched = x.match(c.Key, h.matched[:0])
 		}
+		reserved := shard.IsReserved(c.Key)
 		for _, w := range h.matched {
-			if !c.Position.After(w.after) || inPass && offset < w.from {
+			if !c.Position.After(w.after) || inPass && offset < w.from || reserved && !w.reserved {
 				continue
 			}
 			if len(w.queue) == queueMax {

@@ -129,7 +129,8 @@ func (s *Stream) Create(spec Spec) error {
 	n := len(spec.Start)
 	w := &watch{number: spec.Number, serial: s.hubs.serial.Add(1), stream: s, start: spec.Start, end: spec.End,
 		single:   n > 0 && len(spec.End) == n+1 && spec.End[n] == 0 && bytes.Equal(spec.End[:n], spec.Start),
-		previous: spec.Previous, keysOnly: spec.KeysOnly, markers: spec.Markers, after: spec.After, credit: spec.Credit}
+		previous: spec.Previous, keysOnly: spec.KeysOnly, markers: spec.Markers, after: spec.After, credit: spec.Credit,
+		stored: spec.Stored, reserved: spec.SeesReserved()}
 	if err := s.hubs.reserve(w); err != nil {
 		s.finishCreate(s.end(w.number, err))
 		return nil
@@ -423,22 +424,30 @@ func (s *Stream) turn(sink Sink, w *watch) {
 // emit passes on the parts of a change that the watch asked for, and returns their cost in credit.
 func (s *Stream) emit(sink Sink, w *watch, c *store.Change) (cost int) {
 	if c.Kind == store.ChangeMarker {
-		sink.Change(w.number, c)
+		sink.Change(w.number, c, "")
 		s.size += len(c.Value) + changeOverhead
 		return changeOverhead
 	}
 	s.change = *c
-	if w.keysOnly {
+	if w.keysOnly || c.Typed && !w.stored {
 		s.change.Value = nil
 	}
 	if !w.previous {
 		s.change.Previous = nil
 	}
-	sink.Change(w.number, &s.change)
+	sink.Change(w.number, &s.change, collectionOf(c))
 	cost = len(c.Key) + len(s.change.Value) + len(s.change.Previous) + changeOverhead
 	s.change = store.Change{} // its slices point into the history
 	s.size += cost + len(c.Lease)
 	return cost
+}
+
+func collectionOf(c *store.Change) string {
+	if !c.Typed {
+		return ""
+	}
+	h, _ := store.DecodeHead(c.Value)
+	return h.Type.String()
 }
 
 func (s *Stream) progress() Progress {

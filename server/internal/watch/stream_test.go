@@ -53,7 +53,7 @@ type versionSink struct {
 	progress Progress
 }
 
-func (s *versionSink) Change(_ uint64, c *store.Change) {
+func (s *versionSink) Change(_ uint64, c *store.Change, _ string) {
 	s.versions = append(s.versions, c.Position.Version)
 }
 func (s *versionSink) End(End)      {}

@@ -34,16 +34,22 @@ type Spec struct {
 	After store.Position
 	// Previous adds the previous value to each change. KeysOnly leaves out the new value.
 	Previous, KeysOnly bool
+	// Stored asks for changes as the store holds them, for a backup: with reserved keys, and with collections' heads.
+	Stored bool
 	// Markers asks for a store.ChangeMarker wherever the watch's keys may move. Without it, such a move ends the watch.
 	Markers bool
 	// Credit is how many bytes may be delivered before the client grants more.
 	Credit int64
 }
 
+// SeesReserved reports whether the watch gets the reserved keys in its range.
+func (s *Spec) SeesReserved() bool { return s.Stored || shard.IsReserved(s.Start) }
+
 // Sink encodes and sends what a stream delivers. Only the goroutine of Stream.Run calls it.
 type Sink interface {
-	// Change adds a change to the current message. c is valid only during the call.
-	Change(watch uint64, c *store.Change)
+	// Change adds a change to the current message. c is valid only during the call. collection is the type of the
+	// collection that the change left; empty if it left none.
+	Change(watch uint64, c *store.Change, collection string)
 	// End adds the end of a watch to the current message.
 	End(End)
 	// Flush sends the current message.
@@ -197,6 +203,8 @@ type watch struct {
 	previous bool
 	keysOnly bool
 	markers  bool
+	stored   bool
+	reserved bool // see Spec.SeesReserved
 	after    store.Position
 
 	// Guarded by hub.mu.

@@ -263,7 +263,13 @@ func (r reader) TTL(m store.Meta) time.Duration {
 	return time.Duration(m.ExpiresAt-r.store.Time()) * time.Millisecond
 }
 
-func (r reader) Scan(from, to []byte, limit int, fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
+// Query replies with the program itself.
+func (r reader) Query(_, program, _ []byte, _, _ int, dst []byte) ([]byte, error) {
+	return append(dst, program...), nil
+}
+
+func (r reader) Scan(from, to []byte, _ bool, limit int,
+	fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
 	return r.store.Scan(from, to, limit, 0, fn)
 }
 

@@ -1,0 +1,97 @@
+package auth_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// runOf returns a run of commands, which are separated by semicolons.
+func runOf(db int, commands string, watched ...redis.Watch) *pb.Op {
+	p := redis.Program{Database: db, Atomic: len(watched) > 0, Watched: watched}
+	for command := range strings.SplitSeq(commands, ";") {
+		p.Commands = resp.AppendCommand(p.Commands, bytes.Fields([]byte(command))...)
+	}
+	return &pb.Op{Op: &pb.Op_Run{Run: &pb.RunRequest{Key: appKey, Program: p.Append(nil)}}}
+}
+
+const allReaders = "root backup"
+
+func TestRedisCommandsAgainstEveryRole(t *testing.T) {
+	skipIfShort(t)
+	rows := []struct {
+		op    *pb.Op
+		users string
+	}{
+		{runOf(0, "hset app/h f v"), writers},
+		{runOf(3, "hset app/h f v"), writers},
+		{runOf(3, "hgetall app/h"), readers},
+		{runOf(0, "set app/k v get"), updaters},
+		{runOf(0, "lpop app/l"), updaters},
+		{runOf(0, "get app/k; get other"), allReaders},
+		{runOf(0, "copy app/k other"), "root"},
+		{runOf(0, "sort app/l store other"), "root"},
+		{runOf(0, "publish app/news hello"), writers},
+		{runOf(0, "publish news hello"), "root"},
+		{runOf(0, "spublish news hello"), "root"},
+		{runOf(0, "eval return 1 app/k"), updaters},
+		{runOf(0, "script load return"), writers},
+		{runOf(0, "script flush"), "root"},
+		{runOf(0, "keys app/*"), allReaders},
+		{runOf(5, "scan 0"), allReaders},
+		{runOf(0, "cluster getkeysinslot 1 1"), allReaders},
+		{runOf(5, "flushdb"), "root"},
+		{runOf(shard.SystemDatabase, "get app/k"), allReaders},
+		{runOf(shard.SystemDatabase, "set app/k v"), "root"},
+		{runOf(0, "set app/k v", redis.Watch{Key: appKey}), updaters},
+		{runOf(0, "get app/k", redis.Watch{Key: []byte("other")}), allReaders},
+	}
+	withCluster(t, func(c *cluster) {
+		for i, r := range roles {
+			id := identity{kind: r.Name, user: r.Name, pair: c.pair(r.Name)}
+			k := c.dial(i%len(c.nodes), id.pair, nil)
+			for _, row := range rows {
+				what := fmt.Sprintf("%q for %s", row.op.GetRun().GetProgram(), id.kind)
+				c.want(what, k.call(pb.KV_Pipeline_FullMethodName, pipelined(row.op)), id.expect(row.users))
+			}
+		}
+	})
+}
+
+func TestWatchesOfReservedKeysAgainstEveryRole(t *testing.T) {
+	skipIfShort(t)
+	between := func(start, end []byte) *pb.WatchRequest { return watchOf(1, string(start), string(end)) }
+	from, to := []byte("app/"), []byte("app0")
+	stored := watchOf(1, "app/", "app0")
+	stored.Create[0].Stored = true
+	rows := []struct {
+		request *pb.WatchRequest
+		users   string
+	}{
+		{between(shard.StoredKey(2, from), shard.StoredKey(2, to)), readers},
+		{between(shard.EventKey(7, 0, from), shard.EventKey(7, 0, to)), readers},
+		{between(shard.MessageKey(0, from), shard.MessageKey(0, to)), readers},
+		{between(shard.StoredKey(2, from), shard.StoredKey(3, to)), allReaders},
+		{between(shard.StoredKey(2, from), nil), allReaders},
+		{between(shard.StoredKey(2, nil), shard.StoredKey(2, []byte{0})), allReaders},
+		{between(shard.StoredKey(shard.SystemDatabase, from), shard.StoredKey(shard.SystemDatabase, to)), allReaders},
+		{between(shard.Reserved(shard.KindPage), shard.Reserved(shard.KindPage+1)), allReaders},
+		{stored, allReaders},
+	}
+	withCluster(t, func(c *cluster) {
+		for i, r := range roles {
+			id := identity{kind: r.Name, user: r.Name, pair: c.pair(r.Name)}
+			k := c.dial(i%len(c.nodes), id.pair, nil)
+			for _, row := range rows {
+				c.want(fmt.Sprint(row.request, " for ", id.kind), k.call(pb.KV_Watch_FullMethodName, row.request),
+					id.expect(row.users))
+			}
+		}
+	})
+}
