@@ -107,11 +107,16 @@ func (k *key) deadline() int64 {
 	return int64(k.expiresAt + k.run.offset)
 }
 
+// checkValue aborts the transaction if a string of this size is over the limit.
+func (r *run) checkValue(size int) {
+	if size > r.valueBytesMax {
+		r.abort(resp.Error("ERR string exceeds maximum allowed size (value_bytes_max)"))
+	}
+}
+
 // setString makes the key a string. A deadline that has passed deletes it.
 func (k *key) setString(value []byte, deadline int64) {
-	if len(value) > k.run.valueBytesMax {
-		k.run.abort(resp.Error("ERR string exceeds maximum allowed size (value_bytes_max)"))
-	}
+	k.run.checkValue(len(value))
 	if k.typ != store.TypeString {
 		k.become(store.TypeString)
 	}
