@@ -126,6 +126,8 @@ type Watch struct {
 	err     error
 	// later is what unlock does once mu is released, because it takes locks that come before mu.
 	later []func()
+	// advanced is closed by unlock; nil unless somebody waits for the parts.
+	advanced chan struct{}
 }
 
 // Watch streams the changes to the keys in a range, such as [Key], [Prefix] or [All]. It delivers every change made

@@ -193,8 +193,8 @@ type watchFeed struct {
 	// roomy are parts with room that the node should hear of. How much it is, is found out when it is told: a new stream begins with all
 	// there is, and must not be told again of what was free before.
 	roomy map[uint64]*watchPart
-	// awaited is a position of which the node should say at once that it has told of all up to there; zero: none.
-	awaited position
+	// awaited is a position of which the node should say at once that it has told of all up to there; nil: none.
+	awaited *position
 }
 
 func newWatchFeed(c *Client, id shard.ID) *watchFeed {
@@ -244,8 +244,8 @@ func (f *watchFeed) lend(p *watchPart) {
 func (f *watchFeed) hasten(at position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if at.After(f.awaited) {
-		f.awaited = at
+	if f.awaited == nil || at.After(*f.awaited) {
+		f.awaited = &at
 		signal(f.wake)
 	}
 }
@@ -451,8 +451,8 @@ func (f *watchFeed) outgoing() *ostrakapb.WatchRequest {
 		}
 	}
 	clear(f.roomy)
-	if f.awaited != (position{}) {
-		r.Await, f.awaited = f.awaited.Message(), position{}
+	if f.awaited != nil {
+		r.Await, f.awaited = f.awaited.Message(), nil
 	}
 	return r
 }

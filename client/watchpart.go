@@ -34,6 +34,8 @@ type watchPart struct {
 	lending bool
 	// restart is a position after a gap that a replica has reported; zero if none has, or another has served the part.
 	restart position
+	// accepted means that a node has sent the part a change or progress.
+	accepted bool
 }
 
 // errSlotsMoved ends the watch of a near cache.
@@ -51,6 +53,10 @@ func (w *Watch) unlock() {
 	if !w.stopped && w.merger.Changed() {
 		w.updatePartsLocked()
 		signal(w.arrived)
+	}
+	if w.advanced != nil {
+		close(w.advanced)
+		w.advanced = nil
 	}
 	later := w.later
 	w.later = nil
@@ -177,6 +183,7 @@ func (p *watchPart) arrive(changes []*ostrakapb.Change) {
 	w := p.watch
 	w.mu.Lock()
 	defer w.unlock()
+	p.accepted = true
 	for _, c := range changes {
 		if p.droppedLocked() {
 			break
@@ -205,6 +212,7 @@ func (p *watchPart) pass(at position) {
 	w.mu.Lock()
 	defer w.unlock()
 	if !p.droppedLocked() {
+		p.accepted = true
 		p.passLocked(nil, at)
 		w.merger.SetMap(w.c.routes.Load().m)
 	}
