@@ -10,7 +10,8 @@ import "encoding/binary"
 const (
 	changeHeaderBytes = 4 + 1 + 2 + 4 + 8 + 4 + 8
 
-	changeKindMask = 0x07
+	changeKindMask = 0x03 // the kind, less one
+	changeByTx     = 0x04
 	changeExpires  = 0x08
 	changeExisted  = 0x10
 	changeAttached = 0x20
@@ -35,7 +36,10 @@ func (c *Change) encodedBytes(tail int) int {
 
 // encode appends the change to b, which has room for it.
 func (c *Change) encode(b []byte, size int, tail []byte) {
-	flags := byte(c.Kind)
+	flags := byte(c.Kind - 1)
+	if c.ByTx {
+		flags |= changeByTx
+	}
 	if c.ExpiresAt != 0 {
 		flags |= changeExpires
 	}
@@ -82,9 +86,9 @@ func (c *Change) decode(b []byte) (size int) {
 	flags := b[4]
 	keyBytes := int(binary.LittleEndian.Uint16(b[5:]))
 	valueBytes := int(binary.LittleEndian.Uint32(b[7:]))
-	*c = Change{Kind: ChangeKind(flags & changeKindMask), Time: Time(binary.LittleEndian.Uint64(b[23:])),
+	*c = Change{Kind: ChangeKind(flags&changeKindMask) + 1, Time: Time(binary.LittleEndian.Uint64(b[23:])),
 		Position: Position{Version(binary.LittleEndian.Uint64(b[11:])), binary.LittleEndian.Uint32(b[19:])}}
-	c.Typed, c.PreviousTyped = flags&changeTyped != 0, flags&changeWasTyped != 0
+	c.Typed, c.PreviousTyped, c.ByTx = flags&changeTyped != 0, flags&changeWasTyped != 0, flags&changeByTx != 0
 	at := changeHeaderBytes
 	if flags&changeExpires != 0 {
 		c.ExpiresAt = Time(binary.LittleEndian.Uint64(b[at:]))

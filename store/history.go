@@ -58,6 +58,7 @@ type Change struct {
 	// Lease is the key that it is attached to after a ChangeSet; nil: none.
 	Lease []byte
 	Typed bool // Value is a Head
+	ByTx  bool // a Tx wrote or deleted the key, and has noted what it saw fit
 
 	// The key's state before. One that had expired and was not reaped did not exist.
 	Existed         bool
@@ -99,6 +100,7 @@ type History struct {
 	held    int // bytes of all chunks in shown
 	spare   []*historyChunk
 	mapping *historyMemory
+	byTx    bool // the changes being staged are the writes of a Tx
 
 	shown atomic.Pointer[historyChunks]
 	end   atomic.Pointer[historyEnd]
@@ -196,6 +198,7 @@ func (h *History) Reset(at Position) {
 
 // stage adds a change, the value of which is followed by tail.
 func (h *History) stage(c *Change, tail []byte) {
+	c.ByTx = h.byTx
 	size := c.encodedBytes(len(tail))
 	if h.into == nil || len(h.into.bytes)-h.used < size {
 		h.next(size)

@@ -320,7 +320,9 @@ func (tx *Tx) Commit() {
 			note.Position, note.Time = Position{tx.Version(), indexOf(len(s.due)+i, before+len(changed))}, s.time
 			s.history.stage(note, nil)
 		}
+		s.history.byTx = true
 		s.noteBatch(changed, before)
+		s.history.byTx = false
 	}
 	s.writeKeys(changed)
 	if s.orphans = append(s.orphans, tx.orphans...); len(s.orphans) > 0 {

@@ -41,7 +41,7 @@ type hub struct {
 	shard   shard.ID
 	changes raftfsm.Changes
 	leader  func() shard.NodeID
-	// wake holds a token when watches have joined.
+	// wake holds a token when watches have joined, or a stream awaits a position.
 	wake chan struct{}
 	quit chan struct{}
 	done chan struct{} // closed when run has returned
@@ -165,7 +165,9 @@ func (h *hub) await(s *Stream, at store.Position) {
 	defer h.mu.Unlock()
 	if _, attached := h.streams[s]; attached {
 		h.awaiting[s] = at
-		h.notifyAwaitingLocked()
+		if h.notifyAwaitingLocked(); at.After(h.at) {
+			signal(h.wake) // somebody waits, so the changes are not batched
+		}
 	}
 }
 
@@ -272,7 +274,7 @@ func (h *hub) matchLocked(x *index, from uint64) (uint64, error) {
 		if c.Kind == store.ChangeMarker {
 			h.matched = x.matchMarker(MarkerOf(c), h.matched[:0])
 		} else {
-			h.matched = x.match(c.Key, h.matched[:0])
+			h.matched = x.matchEvent(c, x.match(c.Key, h.matched[:0]))
 		}
 		reserved := shard.IsReserved(c.Key)
 		for _, w := range h.matched {

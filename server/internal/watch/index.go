@@ -19,6 +19,8 @@ type index struct {
 	keys   map[string][]*watch
 	ranges *watch
 	count  int
+	// events counts the watches of keyspace events.
+	events int
 }
 
 // indexNode is a watch's place in an index.
@@ -32,6 +34,9 @@ type indexNode struct {
 
 func (x *index) add(w *watch) {
 	x.count++
+	if w.events {
+		x.events++
+	}
 	if w.single {
 		if x.keys == nil {
 			x.keys = make(map[string][]*watch)
@@ -46,6 +51,9 @@ func (x *index) add(w *watch) {
 // remove takes a watch out that is in the index.
 func (x *index) remove(w *watch) {
 	x.count--
+	if w.events {
+		x.events--
+	}
 	if !w.single {
 		x.ranges = x.ranges.remove(w)
 		w.node = indexNode{}

@@ -130,7 +130,7 @@ func (s *Stream) Create(spec Spec) error {
 	w := &watch{number: spec.Number, serial: s.hubs.serial.Add(1), stream: s, start: spec.Start, end: spec.End,
 		single:   n > 0 && len(spec.End) == n+1 && spec.End[n] == 0 && bytes.Equal(spec.End[:n], spec.Start),
 		previous: spec.Previous, keysOnly: spec.KeysOnly, markers: spec.Markers, after: spec.After, credit: spec.Credit,
-		stored: spec.Stored, reserved: spec.SeesReserved()}
+		stored: spec.Stored, reserved: spec.SeesReserved(), events: spec.seesEvents()}
 	if err := s.hubs.reserve(w); err != nil {
 		s.finishCreate(s.end(w.number, err))
 		return nil
@@ -427,6 +427,9 @@ func (s *Stream) emit(sink Sink, w *watch, c *store.Change) (cost int) {
 		sink.Change(w.number, c, "")
 		s.size += len(c.Value) + changeOverhead
 		return changeOverhead
+	}
+	if w.events && shard.KindOf(c.Key) != shard.KindEvent {
+		c = impliedEvent(c)
 	}
 	s.change = *c
 	if w.keysOnly || c.Typed && !w.stored {

@@ -205,6 +205,7 @@ type watch struct {
 	markers  bool
 	stored   bool
 	reserved bool // see Spec.SeesReserved
+	events   bool // see Spec.seesEvents
 	after    store.Position
 
 	// Guarded by hub.mu.
