@@ -71,6 +71,8 @@ var mayImport = map[string][]string{
 	"bench/internal/measure/memory": {"store", "client", "bench"},
 	// A backup is made by a client, and read without a cluster.
 	"cmd/ostraka/internal/backup": {"client", "shard", "proto"},
+	// What Redis clients wait for comes through watches.
+	"cmd/ostraka/internal/redisevents": {"client", "shard", "proto"},
 	// Its operator moves slots.
 	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.

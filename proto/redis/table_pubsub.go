@@ -1,5 +1,11 @@
 package redis
 
+// A published message is kept in its shard's history behind a byte that says who receives it.
+const (
+	ChannelMessage = 'c' // of PUBLISH
+	ShardMessage   = 's' // of SPUBLISH
+)
+
 var pubsubCommands = group("pubsub",
 	row("psubscribe", -2, Local|NoScript, "Subscribe to channels by pattern"),
 	row("publish", 3, Write, "Send a message to a channel"),

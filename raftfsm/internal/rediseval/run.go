@@ -72,6 +72,7 @@ func Query(s *store.Store, q *Request, now store.Time, dst []byte) Outcome {
 // run is the evaluation of one program.
 type run struct {
 	store                        *store.Store
+	slot                         shard.Slot // by which it was routed
 	rights                       *redis.Rights
 	valueBytesMax, replyBytesMax int
 	offset, shardTime            store.Time
@@ -104,7 +105,7 @@ var runs = sync.Pool{New: func() any { return new(run) }}
 
 func newRun(s *store.Store, q *Request) *run {
 	r := runs.Get().(*run)
-	r.store, r.offset, r.shardTime = s, q.Offset, 0
+	r.store, r.slot, r.offset, r.shardTime = s, q.Slot, q.Offset, 0
 	r.query, r.readOnly, r.expiring = false, false, false
 	r.valueBytesMax = min(cmp.Or(q.ValueBytesMax, s.Limits().ValueBytesMax), s.Limits().ValueBytesMax)
 	r.replyBytesMax = min(cmp.Or(q.ReplyBytesMax, ReplyBytesMax), ReplyBytesMax)

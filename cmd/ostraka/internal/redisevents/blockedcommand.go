@@ -1,0 +1,241 @@
+package redisevents
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// blockedCommand is a blocking command, taken apart so that it can be run on some of its keys:
+//
+//	head  [number of keys]  keys  ids  tail
+type blockedCommand struct {
+	head, keys, ids, tail [][]byte
+	counted               bool
+	// keyType is what TYPE calls the keys that the command can read.
+	keyType string
+	// group is XREADGROUP's, and destination that of a move; nil for other commands.
+	group, destination []byte
+	timeout            time.Duration // 0: none
+}
+
+// Blocks reports whether a command is one for Conn.Block. One with wrong arguments is not: the evaluator refuses it.
+func Blocks(cmd *redis.Command, args [][]byte) bool {
+	if !cmd.Is(redis.Blocking) {
+		return false
+	}
+	_, ok := parseBlocked(cmd, args)
+	return ok
+}
+
+func parseBlocked(cmd *redis.Command, args [][]byte) (b blockedCommand, ok bool) {
+	b.keyType = "list"
+	if cmd.Group == "sorted-set" {
+		b.keyType = "zset"
+	}
+	last := len(args) - 1
+	timeout := args[last]
+	switch cmd.Name {
+	case "blpop", "brpop", "bzpopmin", "bzpopmax":
+		b.head, b.keys, b.tail = args[:1], args[1:last], args[last:]
+	case "blmove", "brpoplpush":
+		b.head, b.keys, b.tail, b.destination = args[:1], args[1:2], args[2:], args[2]
+	case "blmpop", "bzmpop":
+		n, ok := resp.ParseInt(args[2])
+		if !ok || n < 1 || n > int64(len(args)-4) {
+			return b, false
+		}
+		b.head, b.counted, b.keys, b.tail, timeout = args[:2], true, args[3:3+n], args[3+n:], args[1]
+	case "xread", "xreadgroup":
+		return parseStreamRead(args)
+	default:
+		return b, false
+	}
+	seconds, err := strconv.ParseFloat(string(timeout), 64)
+	b.timeout = milliseconds(math.Ceil(seconds * 1000))
+	return b, err == nil && seconds >= 0
+}
+
+func parseStreamRead(args [][]byte) (b blockedCommand, blocks bool) {
+	b.keyType = "stream"
+	for i := 1; i+1 < len(args); i++ {
+		switch option := args[i]; {
+		case is(option, "block"):
+			i++
+			ms, ok := resp.ParseInt(args[i])
+			b.timeout, blocks = milliseconds(float64(ms)), ok && ms >= 0
+		case is(option, "count"):
+			i++
+		case is(option, "group"):
+			b.group = append([]byte{}, args[i+1]...) // not nil, even if it is empty
+			i += 2
+		case is(option, "streams"):
+			rest := args[i+1:]
+			b.head, b.keys, b.ids = args[:i+1], rest[:len(rest)/2], slices.Clone(rest[len(rest)/2:])
+			return b, blocks && len(rest)%2 == 0
+		}
+	}
+	return b, false
+}
+
+// milliseconds converts a timeout. One of centuries is as good as none.
+func milliseconds(ms float64) time.Duration {
+	if !(ms < math.MaxInt64/2/float64(time.Millisecond)) {
+		return 0
+	}
+	return time.Duration(ms) * time.Millisecond
+}
+
+// resolveIDs replaces XREAD's $ by the streams' last IDs. Each attempt would otherwise skip what has just been added.
+func (b *blockedCommand) resolveIDs(ctx context.Context, s Session) error {
+	var commands []byte
+	var places []int
+	for i, id := range b.ids {
+		if string(id) == "$" && b.group == nil {
+			commands, places = resp.AppendCommand(commands, []byte("xlastid"), b.keys[i]), append(places, i)
+		}
+	}
+	if len(places) == 0 {
+		return nil
+	}
+	ids, err := values(do(ctx, s, commands))
+	for i, id := range ids {
+		b.ids[places[i]] = id.Bytes
+	}
+	return err
+}
+
+// values parses replies. One that is an error fails them all.
+func values(replies [][]byte, err error) ([]resp.Value, error) {
+	if err != nil {
+		return nil, err
+	}
+	all := make([]resp.Value, len(replies))
+	for i, raw := range replies {
+		if all[i], _, err = resp.Parse(raw); err != nil {
+			return nil, err
+		}
+		if err := all[i].Err(); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// attempt is one run of a blocked command, over all of its keys.
+type attempt struct {
+	*blockedCommand
+	session Session
+	// woken is false for the first attempt. Only that one fails for a key of the wrong type.
+	woken bool
+	// drained says of each key whether it is known to hold nothing more for commands like this one.
+	drained []bool
+}
+
+// run returns the command's reply, or nil if there is nothing to read. Keys of different shards are tried in order.
+func (a *attempt) run(ctx context.Context) (reply []byte, err error) {
+	a.drained = make([]bool, len(a.keys))
+	for from, to := 0, 0; from < len(a.keys); from = to {
+		for to < len(a.keys) && a.shardOf(to) == a.shardOf(from) {
+			to++
+		}
+		part, err := a.runOn(ctx, from, to)
+		switch {
+		case reply != nil && (err != nil || isError(part)):
+			return reply, nil // entries that a group has been handed must not be dropped
+		case err != nil:
+			return nil, err
+		case part == nil:
+		case a.keyType != "stream" || isError(part):
+			return part, nil
+		default:
+			reply = joinAggregates(reply, part)
+		}
+	}
+	return reply, nil
+}
+
+func (a *attempt) shardOf(i int) shard.ID {
+	return a.session.Client.ShardOf(shard.StoredKey(a.session.Database, a.keys[i]))
+}
+
+// runOn runs the command on keys [from, to), which one shard has.
+func (a *attempt) runOn(ctx context.Context, from, to int) ([]byte, error) {
+	var count, ids [][]byte
+	if a.counted {
+		count = [][]byte{strconv.AppendInt(nil, int64(to-from), 10)}
+	}
+	if a.ids != nil {
+		ids = a.ids[from:to]
+	}
+	commands := resp.AppendCommand(nil, slices.Concat(a.head, count, a.keys[from:to], ids, a.tail)...)
+	if a.woken { // in the same request, which saves the next waiter a write that finds nothing
+		for _, key := range a.keys[from:to] {
+			commands = resp.AppendCommand(commands, []byte("type"), key)
+		}
+	}
+	replies, err := do(ctx, a.session, commands)
+	if len(replies) == 0 {
+		return nil, err
+	}
+	reply := replies[0]
+	for i, keyType := range replies[1:] {
+		a.drained[from+i] = string(keyType) != "+"+a.keyType+"\r\n"
+	}
+	switch {
+	case isNull(reply):
+		for i := from; i < to; i++ {
+			a.drained[i] = true
+		}
+		return nil, nil
+	case a.woken && a.group == nil && bytes.HasPrefix(reply, []byte("-WRONGTYPE")):
+		return a.skipWrongTypes(ctx, from, to, reply)
+	}
+	return reply, nil
+}
+
+// skipWrongTypes goes on after WRONGTYPE, with the keys that have the right type.
+func (a *attempt) skipWrongTypes(ctx context.Context, from, to int, refusal []byte) ([]byte, error) {
+	for i := from; i < to; i++ {
+		if a.drained[i] {
+			continue
+		}
+		if to-from == 1 { // so it is the destination of a move that has the wrong type
+			return refusal, nil
+		}
+		if reply, err := a.runOn(ctx, i, i+1); reply != nil || err != nil {
+			return reply, err
+		}
+	}
+	return nil, nil
+}
+
+func isError(reply []byte) bool { return len(reply) > 0 && reply[0] == byte(resp.KindError) }
+
+func isNull(reply []byte) bool {
+	return string(reply) == "*-1\r\n" || string(reply) == "$-1\r\n" || string(reply) == "_\r\n"
+}
+
+// cutHeader splits an encoded array or map into its length and its elements.
+func cutHeader(aggregate []byte) (length int64, elements []byte) {
+	header, elements, _ := bytes.Cut(aggregate[1:], []byte("\r\n"))
+	length, _ = resp.ParseInt(header)
+	return length, elements
+}
+
+// joinAggregates concatenates two encoded arrays, or two maps. The first may be nil.
+func joinAggregates(a, b []byte) []byte {
+	if a == nil {
+		return b
+	}
+	m, first := cutHeader(a)
+	n, second := cutHeader(b)
+	return slices.Concat(strconv.AppendInt([]byte{a[0]}, m+n, 10), []byte("\r\n"), first, second)
+}

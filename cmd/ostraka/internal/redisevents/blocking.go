@@ -1,0 +1,384 @@
+package redisevents
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+const (
+	errUnblocked = resp.Error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+	// errTimedOut is answered with a null.
+	errTimedOut = resp.Error("timed out")
+	// movesFollowedMax bounds how many keys a write waits for the waiters of.
+	movesFollowedMax = 16
+)
+
+// blocking holds the blocked commands. They stay out of the log: a waiter stands in a line for each of its keys, a
+// change of the key makes the line due, and the first in it runs its command again, in its own goroutine. The line
+// stays due, for one waiter after another, until one finds the key drained.
+type blocking struct {
+	// lines are by stored key, and then by what their waiters compete for.
+	lines map[string]map[string]*line
+	// blocked counts the waiters whose first attempt found nothing.
+	blocked int
+}
+
+func newBlocking() *blocking { return &blocking{lines: make(map[string]map[string]*line)} }
+
+// line is the waiters that compete for the elements of one key, oldest first.
+type line struct {
+	key, prize string
+	waiters    []*waiter
+	// changes counts the key's changes. drainedAt was its value when an attempt began that left nothing to take.
+	changes, drainedAt uint64
+	// advanced is closed when a waiter has had its turn; nil unless somebody waits for that.
+	advanced chan struct{}
+}
+
+// waiter is a blocked command. Apart from the command, it is guarded by the hub's mutex.
+type waiter struct {
+	blockedCommand
+	conn *Conn
+	// lines and feeds have an element for each key. A feed is nil until it is in effect.
+	lines []*line
+	feeds []*feed
+	// wake holds a token when the waiter has something to do.
+	wake chan struct{}
+	// writing is set while the connection writes to its client, which may take for ever. Others pass it meanwhile.
+	writing bool
+	// ended is why the waiter must give up.
+	ended error
+}
+
+// Block runs a command for which Blocks is true, and returns its reply.
+//
+// idle is called before the command first waits, and again whenever there are pushes. It should send what the
+// connection has queued, and see to it that ctx ends when the client hangs up. Nothing is popped after that.
+func (c *Conn) Block(ctx context.Context, cmd *redis.Command, args [][]byte, idle func()) ([]byte, error) {
+	command, _ := parseBlocked(cmd, args)
+	if command.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, command.timeout, errTimedOut)
+		defer cancel()
+	}
+	if err := command.resolveIDs(c.hub.ctx, c.session); err != nil {
+		return nil, err
+	}
+	w := c.hub.blocking.join(c, command)
+	defer w.leave()
+	reply, err := w.try(false)
+	if reply == nil && err == nil {
+		reply, err = w.wait(ctx, idle)
+	}
+	if err == errTimedOut {
+		out := resp.Writer{Protocol: c.session.Protocol}
+		out.NullArray()
+		return out.Buf, nil
+	}
+	return reply, err
+}
+
+// join puts a command in line before its first attempt. Where a key is watched already, no second attempt is needed to
+// cover the time until the watch begins.
+func (b *blocking) join(c *Conn, command blockedCommand) *waiter {
+	w := &waiter{blockedCommand: command, conn: c, wake: make(chan struct{}, 1)}
+	prize := command.keyType
+	if command.group != nil {
+		prize = "group " + string(command.group)
+	} else if command.keyType == "stream" { // XREAD takes nothing from others
+		prize = "reader " + strconv.FormatInt(c.id, 10)
+	}
+	c.hub.observers.Add(1)
+	c.hub.mu.Lock()
+	defer c.hub.mu.Unlock()
+	for _, name := range command.keys {
+		key := string(shard.StoredKey(c.session.Database, name))
+		l := b.lines[key][prize]
+		if l == nil {
+			l = &line{key: key, prize: prize}
+			put(b.lines, key, prize, l)
+		}
+		if n := len(l.waiters); n == 0 || l.waiters[n-1] != w { // a key may be named twice
+			l.waiters = append(l.waiters, w)
+		}
+		w.lines, w.feeds = append(w.lines, l), append(w.feeds, c.hub.acquireOpenLocked(w.feedKey(l)))
+	}
+	return w
+}
+
+func (w *waiter) feedKey(l *line) feedKey {
+	return newFeedKey(w.conn.hub.blocking, w.conn.session.Client, client.Key([]byte(l.key)))
+}
+
+func (w *waiter) leave() {
+	h := w.conn.hub
+	h.observers.Add(-1)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if w.conn.waiter == w {
+		w.conn.waiter = nil
+		h.blocking.blocked--
+	}
+	for i, l := range w.lines {
+		l.waiters = slices.DeleteFunc(l.waiters, func(other *waiter) bool { return other == w })
+		if len(l.waiters) == 0 {
+			drop(h.blocking.lines, l.key, l.prize)
+		}
+		if f := w.feeds[i]; f != nil {
+			f.releaseLocked()
+		}
+	}
+	w.advanceLocked()
+}
+
+// try makes an attempt. Neither the timeout nor a hang-up cancels it: an element might be popped and never sent.
+func (w *waiter) try(woken bool) ([]byte, error) {
+	h := w.conn.hub
+	began := make([]uint64, len(w.lines))
+	h.mu.Lock()
+	for i, l := range w.lines {
+		began[i] = l.changes
+	}
+	h.mu.Unlock()
+	a := attempt{blockedCommand: &w.blockedCommand, session: w.conn.session, woken: woken}
+	reply, err := a.run(h.ctx)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, l := range w.lines {
+		if a.drained[i] {
+			l.drainedAt = max(l.drainedAt, began[i])
+		}
+	}
+	if reply == nil && err == nil {
+		w.advanceLocked()
+	}
+	return reply, err
+}
+
+// wait makes an attempt at each of the waiter's turns, until one has a result.
+func (w *waiter) wait(ctx context.Context, idle func()) ([]byte, error) {
+	w.write(idle)
+	if err := w.watch(ctx); ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	} else if err != nil {
+		return nil, err
+	}
+	for {
+		w.conn.hub.mu.Lock()
+		turn, ended := w.hasTurnLocked(), w.ended
+		w.conn.hub.mu.Unlock()
+		switch {
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case ended != nil:
+			return nil, ended
+		case turn:
+			if reply, err := w.try(true); reply != nil || err != nil {
+				return reply, err
+			}
+		case w.conn.pushed.Load():
+			w.write(idle)
+		default:
+			select {
+			case <-w.wake:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+func (w *waiter) write(idle func()) {
+	h := w.conn.hub
+	h.mu.Lock()
+	w.writing = true
+	w.advanceLocked()
+	h.mu.Unlock()
+	idle()
+	h.mu.Lock()
+	w.writing = false
+	h.mu.Unlock()
+}
+
+// watch gets the feeds that are missing, and counts the waiter as blocked.
+func (w *waiter) watch(ctx context.Context) error {
+	h := w.conn.hub
+	var unwatched []*line
+	for i, l := range w.lines {
+		if w.feeds[i] != nil {
+			continue
+		}
+		f, err := h.acquire(ctx, w.feedKey(l))
+		if err != nil {
+			return err
+		}
+		h.mu.Lock()
+		w.feeds[i], unwatched = f, append(unwatched, l)
+		h.mu.Unlock()
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, l := range unwatched { // the key may have changed since the first attempt
+		l.changes++
+	}
+	w.advanceLocked()
+	w.conn.waiter = w
+	h.blocking.blocked++
+	for _, f := range w.feeds {
+		if f.err != nil {
+			return f.err
+		}
+	}
+	return nil
+}
+
+// hasTurnLocked reports whether one of the waiter's lines is due, and it is first in all that are. Otherwise its
+// command might take an element from under an older waiter. The oldest of all is first everywhere.
+func (w *waiter) hasTurnLocked() (turn bool) {
+	for _, l := range w.lines {
+		if l.drainedAt == l.changes {
+			continue
+		}
+		first := slices.IndexFunc(l.waiters, func(other *waiter) bool { return !other.writing })
+		if first < 0 || l.waiters[first] != w {
+			return false
+		}
+		turn = true
+	}
+	return turn
+}
+
+func (w *waiter) advanceLocked() {
+	for _, l := range w.lines {
+		l.advanceLocked()
+	}
+}
+
+// advanceLocked wakes the waiters whose turn has come.
+func (l *line) advanceLocked() {
+	for _, w := range l.waiters {
+		if w.hasTurnLocked() {
+			signal(w.wake)
+		}
+	}
+	if l.advanced != nil {
+		close(l.advanced)
+		l.advanced = nil
+	}
+}
+
+func (b *blocking) changed(f *feed, changes []client.Change) {
+	set := slices.ContainsFunc(changes, func(c client.Change) bool { return c.Kind == client.ChangeSet })
+	for _, l := range b.lines[f.start] {
+		if set || l.waiters[0].group != nil { // a deleted stream takes its groups along
+			l.changes++
+			l.advanceLocked()
+		}
+	}
+}
+
+func (b *blocking) interrupted(f *feed) {
+	for _, l := range b.lines[f.start] {
+		for _, w := range l.waiters {
+			if f.err != nil && slices.Contains(w.feeds, f) {
+				w.ended = f.err
+				signal(w.wake)
+			}
+		}
+		l.changes++
+		l.advanceLocked()
+	}
+}
+
+// affectedLocked appends the feeds of the waiters that a write of a key may serve: those for the key, and those for the
+// keys that they move elements to.
+func (b *blocking) affectedLocked(key []byte, feeds []*feed) []*feed {
+	for _, l := range b.lines[string(key)] {
+		w := l.waiters[0]
+		f := w.feeds[slices.Index(w.lines, l)]
+		if f == nil || len(feeds) == movesFollowedMax || slices.Contains(feeds, f) {
+			continue
+		}
+		feeds = append(feeds, f)
+		if w.destination != nil {
+			feeds = b.affectedLocked(shard.StoredKey(w.conn.session.Database, w.destination), feeds)
+		}
+	}
+	return feeds
+}
+
+// awaitServed returns once the waiters of the feeds' keys have taken what was written before the call. In Redis that
+// happens before the next command runs.
+func (b *blocking) awaitServed(ctx context.Context, feeds []*feed) {
+	ctx, cancel := context.WithTimeout(ctx, settleMax)
+	defer cancel()
+	for _, f := range feeds {
+		if f.sync(ctx) != nil {
+			return
+		}
+		f.hub.mu.Lock()
+		changes := make(map[*line]uint64)
+		for _, l := range b.lines[f.start] {
+			changes[l] = l.changes
+		}
+		f.hub.mu.Unlock()
+		for l, upTo := range changes {
+			l.awaitDrained(ctx, f.hub, upTo)
+		}
+	}
+}
+
+func (l *line) awaitDrained(ctx context.Context, h *Hub, changes uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(l.waiters) == 0 {
+		return
+	}
+	last := l.waiters[len(l.waiters)-1] // later ones would keep the line going for ever
+	for l.drainedAt < changes && slices.Contains(l.waiters, last) && ctx.Err() == nil {
+		if l.advanced == nil {
+			l.advanced = make(chan struct{})
+		}
+		advanced := l.advanced
+		h.mu.Unlock()
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+		}
+		h.mu.Lock()
+	}
+}
+
+// unblock is CLIENT UNBLOCK id [TIMEOUT|ERROR].
+func (c *Conn) unblock(_ context.Context, call Call) error {
+	why := errTimedOut
+	switch args := call.Args; {
+	case len(args) > 4:
+		return resp.Error("ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.")
+	case len(args) == 3 || is(args[3], "timeout"):
+	case is(args[3], "error"):
+		why = errUnblocked
+	default:
+		return resp.Error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+	}
+	id, ok := resp.ParseInt(call.Args[2])
+	if !ok {
+		return errNotInteger
+	}
+	c.hub.mu.Lock()
+	defer c.hub.mu.Unlock()
+	other := c.hub.conns[id]
+	if other == nil || other.waiter == nil || other.waiter.ended != nil || other.session.Client != c.session.Client {
+		call.Out.Int(0)
+		return nil
+	}
+	other.waiter.ended = why
+	signal(other.waiter.wake)
+	call.Out.Int(1)
+	return nil
+}

@@ -1,0 +1,142 @@
+// Package redisevents is the part of a Redis front end that waits for something to happen: blocking commands, pub/sub,
+// keyspace notifications and client-side caching. It knows no sockets, and nodes know nothing of it: all of it rests on
+// watches of the shards' histories, made with the rights of the connection's user.
+//
+//	                ┌─ one key ──────► blocking ──────► the oldest waiter runs its command again
+//	client.Watch ─► ├─ messages ─────► pubsub ────────► subscribers
+//	   (feed)       ├─ events ───────► notifications ─► subscribers
+//	                ├─ all keys ─────► tracking ──────► invalidations
+//	                └─ system keys ──► registry: other front ends' subscriptions and clients, and the configuration
+//
+// A feed exists only while something needs it, so a front end whose clients use none of this watches and writes nothing.
+//
+// A front end has one Hub, and a Conn for each connection. The methods of a Conn are for the goroutine that runs the
+// connection's commands, unless they say otherwise. One mutex, the hub's, guards all tables; nothing waits under it.
+//
+// Start at Conn, then feed.
+package redisevents
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ostraka-db/ostraka/client"
+)
+
+// settleMax bounds the waits that only make a front end behave more like a single Redis, such as that for a push's
+// waiters to be served. Nothing is lost when one of them times out.
+const settleMax = 500 * time.Millisecond
+
+// Config configures a Hub.
+type Config struct {
+	// NamedClients returns the lines of CLIENT LIST for this front end's connections that have a name.
+	NamedClients func() []byte
+}
+
+// Hub is what the connections of one front end share. It is safe for concurrent use.
+type Hub struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	// running joins the goroutines of the feeds and the registry.
+	running sync.WaitGroup
+	// observers counts the waiters and the connections that track. Without any, no write needs to be looked at.
+	observers atomic.Int64
+	// clock orders writes and the synchronizations of feeds.
+	clock atomic.Uint64
+
+	mu            sync.Mutex
+	conns         map[int64]*Conn
+	feeds         map[feedKey]*feed
+	denied        map[feedKey]struct{} // wide feeds that were refused lately
+	blocking      *blocking
+	pubsub        *pubsub
+	notifications *notifications
+	tracking      *tracking
+	registry      *registry
+}
+
+// New returns a hub, which the caller must close.
+func New(cfg Config) *Hub {
+	h := &Hub{conns: make(map[int64]*Conn), feeds: make(map[feedKey]*feed), denied: make(map[feedKey]struct{})}
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	h.blocking, h.pubsub, h.notifications = newBlocking(), newPubsub(), &notifications{hub: h}
+	h.tracking, h.registry = newTracking(h), newRegistry(h, cfg.NamedClients)
+	h.running.Go(h.registry.run)
+	return h
+}
+
+// Close ends all watches and removes the front end from the registry. Call it after the connections are closed, and
+// before their clients are.
+func (h *Hub) Close() {
+	h.mu.Lock()
+	h.cancel()
+	h.mu.Unlock()
+	h.running.Wait()
+}
+
+// spawnLocked starts a goroutine, unless the hub is closed.
+func (h *Hub) spawnLocked(run func()) bool {
+	if h.ctx.Err() != nil {
+		return false
+	}
+	h.running.Go(run)
+	return true
+}
+
+// Stats are the figures of INFO. They are about this front end.
+type Stats struct {
+	BlockedClients, BlockingKeys                                   int
+	Channels, Patterns, ShardChannels                              int
+	TrackingClients, TrackingKeys, TrackingItems, TrackingPrefixes int
+	// Watches counts the open watches.
+	Watches int
+}
+
+// Stats returns the current figures.
+func (h *Hub) Stats() Stats {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := Stats{BlockedClients: h.blocking.blocked, BlockingKeys: len(h.blocking.lines),
+		Channels: len(h.pubsub.counts[channel]), Patterns: len(h.pubsub.counts[pattern]),
+		ShardChannels: len(h.pubsub.counts[shardChannel]), TrackingClients: len(h.tracking.trackers),
+		TrackingKeys: len(h.tracking.readers), TrackingItems: h.tracking.items, Watches: len(h.feeds)}
+	prefixes := make(map[string]struct{})
+	for c := range h.tracking.trackers {
+		for prefix := range c.tracker.prefixes {
+			prefixes[prefix] = struct{}{}
+		}
+	}
+	s.TrackingPrefixes = len(prefixes)
+	return s
+}
+
+// ClientsChanged tells the hub that Config.NamedClients has a new result. cl is a client to record it with.
+func (h *Hub) ClientsChanged(cl *client.Client) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.registry.touchLocked(cl)
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// put adds an entry to a map of maps.
+func put[K, L comparable, V any](outer map[K]map[L]V, k K, l L, v V) {
+	if outer[k] == nil {
+		outer[k] = make(map[L]V)
+	}
+	outer[k][l] = v
+}
+
+// drop is the inverse of put. It leaves no empty map behind.
+func drop[K, L comparable, V any](outer map[K]map[L]V, k K, l L) {
+	if delete(outer[k], l); len(outer[k]) == 0 {
+		delete(outer, k)
+	}
+}

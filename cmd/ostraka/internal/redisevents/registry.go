@@ -1,0 +1,281 @@
+package redisevents
+
+import (
+	"context"
+	"crypto/rand"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+const (
+	recordKeyPrefix = "frontend:"
+	// recordTTL is how long the subscribers of a front end that has crashed are still counted.
+	recordTTL     = 15 * time.Second
+	recordRefresh = recordTTL / 3
+	// A record of more than promptBytesMax is written at most once in lazyPause, and nobody waits for it.
+	promptBytesMax = 16 << 10
+	lazyPause      = time.Second
+)
+
+// registry lets front ends count each other's subscribers and list each other's clients. Each keeps its record under
+// a key of the system database while it has anything to tell, and mirrors that database while it is asked about others.
+// No message depends on it.
+type registry struct {
+	hub          *Hub
+	key          string
+	namedClients func() []byte
+	// touched holds a token when the record may have changed.
+	touched chan struct{}
+
+	// Guarded by the hub's mutex.
+	writer *client.Client
+	// recorded is closed when the last change of the record has been written, or has failed to be.
+	recorded chan struct{}
+	// dirty means that the write which closes recorded has not begun.
+	dirty bool
+	// prompt means that the last write was small and succeeded.
+	prompt  bool
+	mirrors map[*feed]*mirror
+}
+
+// mirror is the system database as one feed shows it.
+type mirror struct {
+	others map[string]record
+	// changed holds the keys that the feed has told of, whose loaded values may be older. It is nil once loaded.
+	changed map[string]struct{}
+}
+
+func newRegistry(h *Hub, namedClients func() []byte) *registry {
+	return &registry{hub: h, key: recordKeyPrefix + rand.Text(), namedClients: namedClients, prompt: true,
+		touched: make(chan struct{}, 1), mirrors: make(map[*feed]*mirror)}
+}
+
+// system runs commands in the system database.
+func system(ctx context.Context, cl *client.Client, commands ...[]string) ([]resp.Value, error) {
+	var out resp.Writer
+	for _, args := range commands {
+		out.Array(len(args))
+		for _, arg := range args {
+			out.BulkString(arg)
+		}
+	}
+	return values(do(ctx, Session{Client: cl, Database: shard.SystemDatabase, Protocol: resp.RESP2}, out.Buf))
+}
+
+// touchLocked has the record written again, with a client.
+func (r *registry) touchLocked(cl *client.Client) {
+	if r.writer = cl; !r.dirty {
+		r.dirty, r.recorded = true, make(chan struct{})
+		signal(r.touched)
+	}
+}
+
+// awaitRecorded waits until other front ends can see the changes so far, unless that would take long.
+func (r *registry) awaitRecorded(ctx context.Context) {
+	r.hub.mu.Lock()
+	recorded, prompt := r.recorded, r.prompt
+	r.hub.mu.Unlock()
+	if recorded == nil || !prompt {
+		return
+	}
+	select {
+	case <-recorded:
+	case <-time.After(settleMax):
+	case <-ctx.Done():
+	}
+}
+
+// run is the goroutine that writes the record.
+func (r *registry) run() {
+	ctx := r.hub.ctx
+	var refresh <-chan time.Time // nil while there is no record
+	for ctx.Err() == nil {
+		select {
+		case <-r.touched:
+		case <-refresh:
+		case <-ctx.Done():
+			continue
+		}
+		exists, prompt := r.write(ctx)
+		if refresh = nil; exists {
+			refresh = time.After(recordRefresh)
+		}
+		if !prompt {
+			select {
+			case <-time.After(lazyPause):
+			case <-ctx.Done():
+			}
+		}
+	}
+	if refresh != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), settleMax)
+		defer cancel()
+		r.write(ctx)
+	}
+}
+
+// write stores the record, or deletes it if it is empty. After a failure the next refresh or the TTL puts it right.
+func (r *registry) write(ctx context.Context) (exists, prompt bool) {
+	h := r.hub
+	h.mu.Lock()
+	if r.dirty {
+		defer close(r.recorded)
+	}
+	cl := r.writer
+	r.dirty = false
+	h.mu.Unlock()
+
+	clients := r.namedClients()
+	h.mu.Lock()
+	encoded := record{h.pubsub.counts, clients}.encode()
+	h.mu.Unlock()
+	command := []string{"del", r.key}
+	if len(encoded) > 0 {
+		command = []string{"set", r.key, string(encoded), "px", strconv.FormatInt(recordTTL.Milliseconds(), 10)}
+	}
+	_, err := system(ctx, cl, command)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r.prompt = err == nil && len(encoded) <= promptBytesMax
+	return len(encoded) > 0 || h.ctx.Err() != nil, r.prompt
+}
+
+// follow returns a feed whose mirror is loaded. The caller must release it.
+func (r *registry) follow(ctx context.Context, cl *client.Client) (*feed, error) {
+	f, err := r.hub.acquire(ctx, newFeedKey(r, cl, client.Prefix(shard.StoredKey(shard.SystemDatabase, nil))).withValues())
+	if err != nil {
+		return nil, err
+	}
+	if err := r.load(ctx, f); err != nil {
+		f.release()
+		return nil, err
+	}
+	return f, nil
+}
+
+// followPromptly is follow for a caller that can do without. It returns nil after an error, or settleMax.
+func (r *registry) followPromptly(ctx context.Context, cl *client.Client) *feed {
+	ctx, cancel := context.WithTimeout(ctx, settleMax)
+	defer cancel()
+	f, _ := r.follow(ctx, cl)
+	return f
+}
+
+// load reads what the system database held before a feed began, unless that has been done.
+func (r *registry) load(ctx context.Context, f *feed) error {
+	h := r.hub
+	h.mu.Lock()
+	m := r.mirrorLocked(f)
+	loaded := m.changed == nil
+	h.mu.Unlock()
+	if loaded {
+		return nil
+	}
+	listed, err := system(ctx, f.client, []string{"keys", recordKeyPrefix + "*"})
+	if err != nil {
+		return err
+	}
+	mget := []string{"mget", notifyKey}
+	for _, key := range listed[0].Elements {
+		mget = append(mget, string(key.Bytes))
+	}
+	read, err := system(ctx, f.client, mget)
+	if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if m.changed == nil {
+		return nil
+	}
+	for i, value := range read[0].Elements {
+		if _, changed := m.changed[mget[1+i]]; !changed {
+			r.applyLocked(m, mget[1+i], value.Bytes)
+		}
+	}
+	m.changed = nil
+	return nil
+}
+
+func (r *registry) mirrorLocked(f *feed) *mirror {
+	m := r.mirrors[f]
+	if m == nil {
+		m = &mirror{others: make(map[string]record), changed: make(map[string]struct{})}
+		if f.err == nil {
+			r.mirrors[f] = m
+		}
+	}
+	return m
+}
+
+func (r *registry) applyLocked(m *mirror, key string, value []byte) {
+	switch {
+	case key == notifyKey:
+		r.hub.notifications.flags = string(value)
+	case len(value) == 0:
+		delete(m.others, key)
+	case key != r.key && strings.HasPrefix(key, recordKeyPrefix):
+		m.others[key] = decodeRecord(value)
+	}
+}
+
+func (r *registry) changed(f *feed, changes []client.Change) {
+	m := r.mirrorLocked(f)
+	for _, change := range changes {
+		_, name, _ := shard.SplitStoredKey(change.Key)
+		r.applyLocked(m, string(name), change.Value)
+		if m.changed != nil {
+			m.changed[string(name)] = struct{}{}
+		}
+	}
+}
+
+func (r *registry) interrupted(f *feed) {
+	delete(r.mirrors, f)
+	if f.err == nil { // subscribers depend on the configuration. If this fails, the next use loads it.
+		r.hub.spawnLocked(func() { _ = r.load(f.ctx, f) })
+	}
+}
+
+// eachFrontEnd calls visit, under the hub's mutex, with the current record of each front end that the connection sees.
+// This one's has no clients.
+func (c *Conn) eachFrontEnd(ctx context.Context, visit func(record)) error {
+	h := c.hub
+	var f *feed
+	if !c.session.NodeOnly {
+		var err error
+		if f, err = h.registry.follow(ctx, c.session.Client); err != nil {
+			return err
+		}
+		defer f.release()
+		if err := f.sync(ctx); err != nil {
+			return err
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.registry.eachLocked(f, visit)
+	return nil
+}
+
+// eachLocked visits this front end's record, and those in the mirror of a feed, which may be nil.
+func (r *registry) eachLocked(f *feed, visit func(record)) {
+	visit(record{counts: r.hub.pubsub.counts})
+	if m := r.mirrors[f]; m != nil {
+		for _, other := range m.others {
+			visit(other)
+		}
+	}
+}
+
+// OtherClients returns the lines of CLIENT LIST for the named connections of other front ends.
+func (c *Conn) OtherClients(ctx context.Context) (lines []byte, err error) {
+	err = c.eachFrontEnd(ctx, func(r record) { lines = append(lines, r.clients...) })
+	return lines, err
+}

@@ -1,0 +1,116 @@
+package redisevents
+
+import (
+	"context"
+
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/shard"
+)
+
+// Effects are what a program does that concerns the hub.
+type Effects struct {
+	conn *Conn
+	// written are the stored keys that it may change.
+	written [][]byte
+	// invalidating are the feeds through which that invalidates keys, and waking those through which it wakes waiters.
+	invalidating map[*feed]struct{}
+	waking       []*feed
+}
+
+// Before prepares for a program of the connection: it tracks the keys that are about to be read. After must be called
+// on the result before the replies are sent. It is nil, and costs nothing, unless somebody is blocked or tracks.
+func (c *Conn) Before(ctx context.Context, p *redis.Program) *Effects {
+	h := c.hub
+	if h.observers.Load() == 0 {
+		return nil
+	}
+	e := &Effects{conn: c}
+	tracks := c.TakeCaching()
+	for args := range p.All() {
+		if cmd, err := redis.Lookup(args); err == nil {
+			e.add(ctx, cmd, args, tracks)
+		}
+		if !p.Atomic {
+			tracks = c.TakeCaching()
+		}
+	}
+	if len(e.written) == 0 {
+		return nil
+	}
+	e.invalidating = make(map[*feed]struct{})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, key := range e.written {
+		e.waking = h.blocking.affectedLocked(key, e.waking)
+		h.tracking.affectedLocked(key, e.invalidating)
+	}
+	if t := c.tracker; t != nil && t.noLoop {
+		t.own = make(map[string]int)
+		for _, key := range e.written {
+			t.own[string(key)]++
+		}
+	}
+	return e
+}
+
+func (e *Effects) add(ctx context.Context, cmd *redis.Command, args [][]byte, tracks bool) {
+	c, h := e.conn, e.conn.hub
+	if cmd.Name == "flushall" || cmd.Name == "flushdb" {
+		h.tracking.flushAll()
+	}
+	for key := range cmd.Keys(args) {
+		if tracks && (!cmd.Is(redis.Write) || cmd.Is(redis.Script)) {
+			h.tracking.track(ctx, c, args[key.Index])
+		}
+		if key.Write {
+			e.written = append(e.written, shard.StoredKey(c.session.Database, args[key.Index]))
+		}
+	}
+}
+
+// After waits until the program's writes have reached the waiters and caches of this front end, as they have in Redis
+// by the time of the reply. Writes that concern none of them do not wait.
+func (e *Effects) After(ctx context.Context) {
+	if e == nil {
+		return
+	}
+	h := e.conn.hub
+	h.mu.Lock()
+	for _, key := range e.written {
+		h.tracking.wroteLocked(key)
+	}
+	h.mu.Unlock()
+	if len(e.waking) > 0 {
+		h.blocking.awaitServed(ctx, e.waking)
+	}
+	h.settle(ctx, e.invalidating)
+	if t := e.conn.tracker; t != nil && t.noLoop {
+		h.mu.Lock()
+		t.own = nil
+		h.mu.Unlock()
+	}
+}
+
+// Publishes reports whether a command is one for Conn.Receivers.
+func Publishes(cmd *redis.Command) bool { return cmd.Name == "publish" || cmd.Name == "spublish" }
+
+// Receivers returns the reply to a PUBLISH or SPUBLISH, which a shard cannot know. Call it before the command is sent,
+// since a subscriber may leave as soon as it has the message. If the registry cannot be read, it counts this front end.
+func (c *Conn) Receivers(ctx context.Context, args [][]byte) (n int64) {
+	h := c.hub
+	k := channel
+	if is(args[0], "spublish") {
+		k = shardChannel
+	}
+	var f *feed
+	if !c.session.NodeOnly {
+		f = h.registry.followPromptly(ctx, c.session.Client)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.registry.eachLocked(f, func(r record) { n += r.counts.receivers(k, args[1]) })
+	if f != nil {
+		f.releaseLocked()
+	}
+	return n
+}
