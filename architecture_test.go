@@ -32,6 +32,7 @@ var mayImport = map[string][]string{
 	"raftfsm/internal/pagetree":  {},
 	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/internal/rediseval", "raftfsm/knownbad", "store",
 		"shard"},
+	"raftfsm/internal/script": {"proto/resp"},
 	"raftfsm/internal/rediseval": {"raftfsm/internal/pagetree", "raftfsm/internal/script", "proto/redis", "proto/resp",
 		"proto/rdb", "store", "shard"},
 	// The request path. Only kvgrpc and forward speak a protocol.
@@ -89,6 +90,7 @@ var onlyIn = map[string]string{
 	"github.com/hashicorp/raft-boltdb":        "raftfsm",
 	"go.etcd.io/bbolt":                        "raftfsm",
 	"github.com/vmihailenco/msgpack":          "raftfsm",
+	"github.com/yuin/gopher-lua":              "raftfsm",
 	"github.com/tidwall/btree":                "store",
 	"github.com/minio/minio-go":               "cmd",
 	"github.com/spf13/cobra":                  "cmd",
