@@ -46,12 +46,9 @@ func compareWithRedis(t *testing.T, commands [][]string) {
 		for _, args := range commands {
 			server.send(args)
 			if got, want := s.run(s.program(args)).Replies, server.receive(args); !bytes.Equal(got, want) {
-				t.Errorf("RESP%d: %s\nevaluator: %.3000q\nRedis:     %.3000q", protocol,
+				t.Fatalf("RESP%d: %s\nevaluator: %.3000q\nRedis:     %.3000q", protocol,
 					strings.Replace(strings.Join(args, " "), scriptPrelude, "", 1), got, want)
 			}
-		}
-		if t.Failed() {
-			return
 		}
 	}
 }

@@ -108,6 +108,17 @@ func isMultiple(e ast.Expr) bool {
 	return false
 }
 
+func beginsWithConstant(e ast.Expr) bool {
+	switch e := e.(type) {
+	case *ast.LogicalOpExpr:
+		return beginsWithConstant(e.Lhs)
+	case *ast.UnaryNotOpExpr:
+		return beginsWithConstant(e.Expr)
+	}
+	_, ok := e.(ast.ConstExpr)
+	return ok
+}
+
 // isLight reports whether an expression is a constant that is cheap to hash and to compare.
 func isLight(e ast.Expr) bool {
 	if s, ok := e.(*ast.StringExpr); ok {

@@ -102,6 +102,8 @@ func (m *machine) set(object, key, value lua.LValue) {
 		t, ok := object.(*table)
 		if !ok {
 			m.failOperand("index", object, m.here().site().operands[0])
+		} else if t.readOnly {
+			m.fail(errReadOnly)
 		}
 		if object = metamethod(t, "__newindex"); object == lua.LNil || m.rawGet(t, key) != lua.LNil {
 			m.rawSet(t, key, value)

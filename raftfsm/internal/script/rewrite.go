@@ -91,7 +91,9 @@ func (r *rewriter) statement(statement ast.Stmt) []ast.Stmt {
 	case *ast.IfStmt:
 		s.Condition, s.Then, s.Else = r.expression(s.Condition), r.block(s.Then), r.block(s.Else)
 	case *ast.WhileStmt:
-		s.Condition = r.expression(s.Condition)
+		if s.Condition = r.expression(s.Condition); beginsWithConstant(s.Condition) {
+			s.Condition = operator("(weigh)", 0, s.Condition) // or it could begin with a jump: see loop
+		}
 		s.Stmts = r.loop(s.Stmts, nil)
 	case *ast.RepeatStmt:
 		s.Stmts = r.loop(s.Stmts, &s.Condition)
@@ -131,14 +133,16 @@ func (r *rewriter) loop(body []ast.Stmt, until *ast.Expr, locals ...string) []as
 		*until = r.expression(*until)
 	}
 	r.function = outer
+	// gopher-lua sends a jump astray if it goes back to another jump, so the body begins with something else.
+	first := local([]string{"(loop)"})
 	if r.functions == functions {
-		return body
+		return append([]ast.Stmt{first}, body...)
 	}
 	// gopher-lua's break closes upvalues only if it has already seen a local of the loop's own block being captured.
 	capture := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: []ast.Stmt{local([]string{"(x)"}, name("(loop)"))}}
 	never := &ast.IfStmt{Condition: &ast.FalseExpr{}, Then: []ast.Stmt{local([]string{"(x)"}, capture)}}
 	r.functions++
-	return append([]ast.Stmt{local([]string{"(loop)"}), never}, body...)
+	return append([]ast.Stmt{first, never}, body...)
 }
 
 // bound rewrites a bound of a numeric for, which may be a string of digits.

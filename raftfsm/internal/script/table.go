@@ -114,9 +114,11 @@ func (m *machine) rawSet(t *table, key, value lua.LValue) {
 	}
 }
 
+const errReadOnly = "Attempt to modify a readonly table"
+
 func (m *machine) checkWritable(t *table) {
 	if t.readOnly {
-		m.fail("Attempt to modify a readonly table")
+		m.throw(lua.LString(errReadOnly))
 	}
 }
 

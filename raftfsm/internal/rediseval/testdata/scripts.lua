@@ -48,7 +48,6 @@ return redis.call('get', 'kept')
 return {redis.error_reply('A b'), redis.error_reply('word'), redis.error_reply('-X y'), redis.error_reply(1), redis.status_reply('s'), redis.status_reply()}
 return redis.error_reply('')
 return {redis.sha1hex(''), redis.sha1hex(12), redis.replicate_commands(), redis.REPL_ALL, redis.LOG_WARNING}
-return try(redis.sha1hex), try(redis.setresp, 4)
 return {try(redis.sha1hex), try(redis.setresp, 4), try(redis.setresp), try(redis.set_repl, 9), try(redis.log, 1), try(redis.log, 9, 'x'), try(redis.log, 'x', 'x'), try(redis.log, 0, 'x')}
 return {redis.acl_check_cmd('get', 'a'), try(redis.acl_check_cmd, 'nosuch')}
 -- Errors of the language
@@ -135,6 +134,7 @@ local m = {__add = function() return 1 end, __concat = function() return 'c' end
 local m = {__eq = function() return 1 end, __lt = function(a, b) return a[1] < b[1] end} local a, b = setmetatable({1}, m), setmetatable({2}, m) return show(a == b, a ~= b, a == {}, a < b, a >= b, rawequal(a, b))
 local log = {} local o = setmetatable({}, {__index = setmetatable({a = 1}, {__index = function(_, k) return k end}), __newindex = log, __metatable = 'no'}) o.z = 5 return show(o.a, o.b, log, rawget(o, 'z'), getmetatable(o), pcall(setmetatable, o, {}))
 return show(loadstring('return ...')(4), pcall(loadstring('error("x")')), getmetatable('').__index == string)
+local n = 0 for _ in ipairs{1, 2} do while 1 do break end n = n + 1 end repeat while nil do end n = n + 1 until n > 4 return n
 -- Numbers
 return show(1e15, 1e14, 123456789012345678, 0.1, 1/3, 1e-5, 2^53, 1/0, -1/0, 1e100, 010, 0x10, 1e308 * 10, .5, 3 .. '')
 return show('010' + 0, '0x10' * 1, ' 1e3 ' - 0, -'2', '2' ^ '3', 5 % -3, -5 % 3, 5.5 % 2, 2^0.5, 10^15, 10^-3, (-2)^3, 0^0)
@@ -165,7 +165,7 @@ local t = {} t[1] = t return cjson.encode(t)
 return show(cjson.decode(' {"a": [1, -2.5e1, null, true], "b": {}, "c": "\\u00e9\\ud83d\\ude00\\n\\/"} '))
 local r = {} for _, s in ipairs{'', '{', '[1,]', '[1 2]', '{"a" 1}', '{1:2}', '{"a":1]', '"a', '"\\x"', '"\\ud800"', '"\\u12"', 'tru', '1 1', '-', '0x10', '+1', '01', '1e', '.5', 'inf', '-Infinity', 'a\0', '1.', '[1a]', 'nul'} do r[#r+1] = try(cjson.decode, s) end return r
 return cjson.decode(('['):rep(1001))
-return show(cjson.encode_sparse_array()), cjson.encode_max_depth()
+return show(cjson.encode_max_depth(), cjson.encode_sparse_array())
 local r = show(cjson.encode_sparse_array(true), cjson.encode({[20] = 1}), cjson.encode_number_precision(3), cjson.encode(math.pi), cjson.encode_invalid_numbers('null'), cjson.encode(1/0), try(cjson.encode_max_depth, 0)) cjson.encode_sparse_array(false) cjson.encode_number_precision(14) cjson.encode_invalid_numbers(false) return r
 -- cmsgpack and struct
 return {cmsgpack.pack(0, 127, 128, 255, 256, 65535, 65536, 2^32, 2^53, 2^63, -1, -32, -33, -128, -129, -32768, -32769, -2^31, -2^31-1, 0.5, 0.1, 1/0, true, false, nil, type)}
