@@ -58,6 +58,7 @@ func compile(source, name string, id int) (c *chunk, err error) {
 	if tooComplex := (*lua.CompileError)(nil); errors.As(err, &tooComplex) {
 		panic(syntaxError{1, "function or expression too complex: " + tooComplex.Message})
 	}
+	checkUpvalues(proto)
 	const functionBytes, tokenBytes = 20 << 10, 128
 	return &chunk{name, proto, r.sites, len(source) + r.functions*functionBytes + tokens*tokenBytes}, err
 }
@@ -83,6 +84,17 @@ func countTokens(source string) int {
 		case token.Type == parse.TIdent && len(token.Str) > nameBytesMax:
 			panic(syntaxError{line, fmt.Sprintf("name is longer than %d bytes", nameBytesMax)})
 		}
+	}
+}
+
+// checkUpvalues refuses what Lua refuses. gopher-lua would let the count overflow.
+func checkUpvalues(proto *lua.FunctionProto) {
+	const upvaluesMax = 60
+	if len(proto.DbgUpvalues) > upvaluesMax+2 { // KEYS and ARGV
+		panic(syntaxError{1, fmt.Sprintf("function has more than %d upvalues", upvaluesMax)})
+	}
+	for _, inner := range proto.FunctionPrototypes {
+		checkUpvalues(inner)
 	}
 }
 

@@ -172,11 +172,16 @@ var trampoline = &lua.LFunction{IsG: true, GFunction: func(stack *lua.LState) in
 	m := stack.Context().(*machine)
 	stack.Panic = raiseFromVM
 	defer func() {
-		if r := recover(); r != nil {
-			m.thrown = m.classify(r)
+		r := recover()
+		if r == nil {
+			return
+		}
+		m.thrown = m.classify(r)
+		if _, goesOn := r.(*failure); goesOn {
 			stack.Panic = func(*lua.LState) { panic(unwinding) }
 			stack.Error(lua.LNil, 0) // closes the stack's upvalues
 		}
+		panic(unwinding)
 	}()
 	stack.Call(stack.GetTop()-1, lua.MultRet)
 	return stack.GetTop()

@@ -143,7 +143,8 @@ func TestRunsAreAlike(t *testing.T) {
 		cjson.encode_number_precision(2) math.randomseed(7) redis.setresp(3)
 		local t = {z = 1, a = 2, 3} pcall(function() getmetatable('').__index.x = 1 end)
 		return first .. cjson.encode(t) .. ('%.17g %s'):format(math.exp(1.5) ^ 0.3, type(('').x))`
-	const want, wantSteps = `WANT`, 0
+	const want = `0.33333333333333table: 0x0000000142arshiftnan{"1":3,"z":1,"a":2}1.5683121854901687 nil`
+	const wantSteps = 6491
 	var runs sync.WaitGroup
 	for range 8 {
 		runs.Go(func() {
