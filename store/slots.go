@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -101,17 +102,7 @@ func (s *Store) Disown(slot uint16) {
 	s.mu.Lock()
 	s.endExportsLocked(slot)
 	s.mu.Unlock()
-	for some := range slices.Chunk(refs, disownSlice) {
-		s.mu.Lock()
-		before := t.stats
-		s.items.Prefetch(some)
-		for _, ref := range some {
-			r := s.items.record(ref)
-			s.removeLocked(t, s.index.Hash(r.key), &r)
-		}
-		s.hiddenStats = s.hiddenStats.minus(before).plus(t.stats)
-		s.mu.Unlock()
-	}
+	s.removeHidden(refs)
 	s.mu.Lock()
 	s.endExportsLocked(slot) // one that began meanwhile
 	s.tables.remove(slot)
@@ -121,6 +112,40 @@ func (s *Store) Disown(slot uint16) {
 	}
 	s.mu.Unlock()
 	s.compactAfter(len(refs))
+}
+
+// Shed removes the first keys with a prefix from hidden slots, at most limit, and returns how many. It makes a slot
+// small enough for Disown, alike on every replica. Writer only.
+func (s *Store) Shed(prefix []byte, limit int) int {
+	var refs []arena.Ref
+	s.byKey.Ascend(prefix, func(some []arena.Ref) bool {
+		for _, ref := range some {
+			r := decodeItem(s.items.cells.Bytes(ref))
+			if len(refs) == limit || !bytes.HasPrefix(r.key, prefix) || !s.hidden.has(r.slot) {
+				return false
+			}
+			refs = append(refs, ref)
+		}
+		return true
+	})
+	s.removeHidden(refs)
+	s.compactAfter(len(refs))
+	return len(refs)
+}
+
+// removeHidden takes items of hidden slots out, and lets readers in between slices.
+func (s *Store) removeHidden(refs []arena.Ref) {
+	for some := range slices.Chunk(refs, disownSlice) {
+		s.mu.Lock()
+		before := s.stats
+		s.items.Prefetch(some)
+		for _, ref := range some {
+			r := s.items.record(ref)
+			s.removeLocked(s.tables.of(r.slot), s.index.Hash(r.key), &r)
+		}
+		s.hiddenStats = s.hiddenStats.minus(before).plus(s.stats)
+		s.mu.Unlock()
+	}
 }
 
 // eachRef calls fn once for each item of a table, which fn must not change. Writer only.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"slices"
 
 	"github.com/ostraka-db/ostraka/raftfsm/internal/codec"
@@ -64,6 +65,8 @@ type MoveState struct {
 	Shift store.Time `msgpack:"d"`
 	// Chunks counts those that the target has imported.
 	Chunks uint64 `msgpack:"n"`
+	// Shedding means that Drop has freed a part of the first hidden slot.
+	Shedding bool `msgpack:"f,omitempty"`
 }
 
 // SlotsState describes the latest change of the slots that a shard serves. It is zero if there was none.
@@ -306,14 +309,29 @@ func (m *Machine) discard(_ *store.Store, next *MoveState, step *Step) error {
 }
 
 // drop frees hidden slots until it has freed step.Number keys. It takes whole slots, because the order of the keys in a
-// slot differs between replicas.
-func (m *Machine) drop(s *store.Store, _ *MoveState, step *Step) error {
+// slot differs between replicas. Only pages and the keys of a Redis database, of which one slot may have millions, stand
+// together in the order of keys, and go in slices.
+func (m *Machine) drop(s *store.Store, next *MoveState, step *Step) error {
 	keys := uint64(0)
 	for _, slot := range s.HiddenSlots() {
+		limit := int(min(step.Number, math.MaxInt32))
+		if next.Shedding = s.SlotStats(slot).Keys > int64(limit) && shed(s, shard.Slot(slot), limit); next.Shedding {
+			break
+		}
 		keys += uint64(s.SlotStats(slot).Keys)
 		if s.Disown(slot); keys >= step.Number {
 			break
 		}
 	}
 	return nil
+}
+
+// shed frees some of a hidden slot's pages or database keys, and reports whether it had any.
+func shed(s *store.Store, slot shard.Slot, limit int) bool {
+	for db := 1; db < shard.Databases; db++ {
+		if shard.SlotIn(db, nil) == slot && s.Shed(shard.StoredKey(db, nil), limit) > 0 {
+			return true
+		}
+	}
+	return s.Shed(append(shard.Reserved(shard.KindPage), shard.SlotKey(slot)...), limit) > 0
 }

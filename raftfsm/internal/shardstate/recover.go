@@ -2,6 +2,7 @@ package shardstate
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -23,15 +24,21 @@ type Holdings struct {
 // Holdings returns the slots of which the machine has a complete copy.
 func (m *Machine) Holdings() *Holdings {
 	s, move := m.Store(), m.Move()
-	h := &Holdings{Served: s.OwnedSlots(), Unborn: m.Unborn(), Move: move.ID, Phase: move.Phase, Version: s.Version()}
-	if move.Phase.hidesComplete() {
-		h.Hidden = s.HiddenSlots()
-	}
-	return h
+	return &Holdings{Served: s.OwnedSlots(), Hidden: m.hiddenComplete(), Unborn: m.Unborn(), Move: move.ID,
+		Phase: move.Phase, Version: s.Version()}
 }
 
-// hidesComplete reports whether the slots that are hidden in a phase have all their keys. Drop takes whole slots.
-func (p Phase) hidesComplete() bool { return p == Fenced || p == Released || p == Ready }
+// hiddenComplete returns the hidden slots that have all their keys.
+func (m *Machine) hiddenComplete() []uint16 {
+	switch move, hidden := m.Move(), m.Store().HiddenSlots(); {
+	case move.Phase != Fenced && move.Phase != Released && move.Phase != Ready:
+		return nil
+	case move.Shedding && len(hidden) > 0:
+		return hidden[1:]
+	default:
+		return hidden
+	}
+}
 
 // recency orders the copies that the two shards of one move have of its slots. An Abort can stand beside an Activate
 // only if it was never committed.
@@ -52,8 +59,10 @@ func (m *Machine) Settle(described shard.Shard) {
 	s, move := m.Store(), m.Move()
 	var keep [store.SlotCount]bool
 	slots := shard.SlotsIn(described.Ranges)
+	complete := m.hiddenComplete()
 	for _, slot := range slots {
-		keep[slot] = s.Owns(slot) || move.Phase.hidesComplete()
+		_, hidden := slices.BinarySearch(complete, slot)
+		keep[slot] = s.Owns(slot) || hidden
 	}
 	m.unsettle()
 	for slot := range uint16(store.SlotCount) {
