@@ -47,6 +47,19 @@ type MoveSlots struct {
 // SetReplicas changes the number of replicas of every shard, 1 to 7.
 type SetReplicas struct{ Replicas int }
 
+// AllowSplit confirms a change that moves slots. Without it, such a change is refused once Redis clients have made
+// writes that were atomic across slots, because those fail when their keys are in different shards.
+type AllowSplit struct{ ClusterChange }
+
+func (c AllowSplit) request() (*ostrakapb.ChangeRequest, error) {
+	if c.ClusterChange == nil {
+		return nil, &InvalidError{Field: "change", Message: "must not be nil"}
+	}
+	req, err := c.ClusterChange.request()
+	req.Split = ostrakapb.Split_SPLIT_ALLOW
+	return req, err
+}
+
 func (c AddNode) request() (*ostrakapb.ChangeRequest, error) {
 	add := &ostrakapb.AddNode{Id: c.ID, Address: c.Address, Zone: c.Zone, KeepShards: c.KeepShards}
 	return &ostrakapb.ChangeRequest{Change: &ostrakapb.ChangeRequest_AddNode{AddNode: add}}, nil

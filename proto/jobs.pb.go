@@ -21,6 +21,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Split says what to do if a change moves slots although a shard has served Redis writes that were atomic across slots.
+// Such writes fail once their keys are in different shards.
+type Split int32
+
+const (
+	// Refuse the change.
+	Split_SPLIT_UNSPECIFIED Split = 0
+	Split_SPLIT_ALLOW       Split = 1
+	// Add a node as with keep_shards.
+	Split_SPLIT_AVOID Split = 2
+)
+
+// Enum value maps for Split.
+var (
+	Split_name = map[int32]string{
+		0: "SPLIT_UNSPECIFIED",
+		1: "SPLIT_ALLOW",
+		2: "SPLIT_AVOID",
+	}
+	Split_value = map[string]int32{
+		"SPLIT_UNSPECIFIED": 0,
+		"SPLIT_ALLOW":       1,
+		"SPLIT_AVOID":       2,
+	}
+)
+
+func (x Split) Enum() *Split {
+	p := new(Split)
+	*p = x
+	return p
+}
+
+func (x Split) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Split) Descriptor() protoreflect.EnumDescriptor {
+	return file_ostraka_v1_jobs_proto_enumTypes[0].Descriptor()
+}
+
+func (Split) Type() protoreflect.EnumType {
+	return &file_ostraka_v1_jobs_proto_enumTypes[0]
+}
+
+func (x Split) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Split.Descriptor instead.
+func (Split) EnumDescriptor() ([]byte, []int) {
+	return file_ostraka_v1_jobs_proto_rawDescGZIP(), []int{0}
+}
+
 type JobState int32
 
 const (
@@ -69,11 +122,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_ostraka_v1_jobs_proto_enumTypes[0].Descriptor()
+	return file_ostraka_v1_jobs_proto_enumTypes[1].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_ostraka_v1_jobs_proto_enumTypes[0]
+	return &file_ostraka_v1_jobs_proto_enumTypes[1]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -82,7 +135,7 @@ func (x JobState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobState.Descriptor instead.
 func (JobState) EnumDescriptor() ([]byte, []int) {
-	return file_ostraka_v1_jobs_proto_rawDescGZIP(), []int{0}
+	return file_ostraka_v1_jobs_proto_rawDescGZIP(), []int{1}
 }
 
 type ChangeRequest struct {
@@ -98,6 +151,7 @@ type ChangeRequest struct {
 	//	*ChangeRequest_MoveSlots
 	//	*ChangeRequest_SetReplicas
 	Change        isChangeRequest_Change `protobuf_oneof:"change"`
+	Split         Split                  `protobuf:"varint,8,opt,name=split,proto3,enum=ostraka.v1.Split" json:"split,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,6 +250,13 @@ func (x *ChangeRequest) GetSetReplicas() *SetReplicas {
 		}
 	}
 	return nil
+}
+
+func (x *ChangeRequest) GetSplit() Split {
+	if x != nil {
+		return x.Split
+	}
+	return Split_SPLIT_UNSPECIFIED
 }
 
 type isChangeRequest_Change interface {
@@ -1349,7 +1410,9 @@ type ObservedGroup struct {
 	Slots     []uint32 `protobuf:"varint,9,rep,packed,name=slots,proto3" json:"slots,omitempty"`
 	SlotBytes []uint64 `protobuf:"varint,10,rep,packed,name=slot_bytes,json=slotBytes,proto3" json:"slot_bytes,omitempty"`
 	// How much of a snapshot has been sent to new replicas.
-	CopyBytes     uint64 `protobuf:"varint,11,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
+	CopyBytes uint64 `protobuf:"varint,11,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
+	// The shard has served a Redis write that was atomic across slots.
+	SpansSlots    bool `protobuf:"varint,12,opt,name=spans_slots,json=spansSlots,proto3" json:"spans_slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1461,12 +1524,19 @@ func (x *ObservedGroup) GetCopyBytes() uint64 {
 	return 0
 }
 
+func (x *ObservedGroup) GetSpansSlots() bool {
+	if x != nil {
+		return x.SpansSlots
+	}
+	return false
+}
+
 var File_ostraka_v1_jobs_proto protoreflect.FileDescriptor
 
 const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\n" +
 	"\x15ostraka/v1/jobs.proto\x12\n" +
-	"ostraka.v1\"\xe4\x02\n" +
+	"ostraka.v1\"\x8d\x03\n" +
 	"\rChangeRequest\x12\x1c\n" +
 	"\tforwarded\x18\x01 \x01(\bR\tforwarded\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x120\n" +
@@ -1476,7 +1546,8 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\areshard\x18\x05 \x01(\v2\x13.ostraka.v1.ReshardH\x00R\areshard\x126\n" +
 	"\n" +
 	"move_slots\x18\x06 \x01(\v2\x15.ostraka.v1.MoveSlotsH\x00R\tmoveSlots\x12<\n" +
-	"\fset_replicas\x18\a \x01(\v2\x17.ostraka.v1.SetReplicasH\x00R\vsetReplicasB\b\n" +
+	"\fset_replicas\x18\a \x01(\v2\x17.ostraka.v1.SetReplicasH\x00R\vsetReplicas\x12'\n" +
+	"\x05split\x18\b \x01(\x0e2\x11.ostraka.v1.SplitR\x05splitB\b\n" +
 	"\x06change\"h\n" +
 	"\aAddNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1566,7 +1637,7 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\x02 \x01(\x04R\x10memoryLimitBytes\x121\n" +
 	"\x06groups\x18\x03 \x03(\v2\x19.ostraka.v1.ObservedGroupR\x06groups\x12\x1d\n" +
 	"\n" +
-	"non_voters\x18\x04 \x03(\x04R\tnonVoters\"\xb0\x02\n" +
+	"non_voters\x18\x04 \x03(\x04R\tnonVoters\"\xd1\x02\n" +
 	"\rObservedGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +
@@ -1583,7 +1654,13 @@ const file_ostraka_v1_jobs_proto_rawDesc = "" +
 	"slot_bytes\x18\n" +
 	" \x03(\x04R\tslotBytes\x12\x1d\n" +
 	"\n" +
-	"copy_bytes\x18\v \x01(\x04R\tcopyBytes*\xaf\x01\n" +
+	"copy_bytes\x18\v \x01(\x04R\tcopyBytes\x12\x1f\n" +
+	"\vspans_slots\x18\f \x01(\bR\n" +
+	"spansSlots*@\n" +
+	"\x05Split\x12\x15\n" +
+	"\x11SPLIT_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vSPLIT_ALLOW\x10\x01\x12\x0f\n" +
+	"\vSPLIT_AVOID\x10\x02*\xaf\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOB_STATE_QUEUED\x10\x01\x12\x15\n" +
@@ -1605,48 +1682,50 @@ func file_ostraka_v1_jobs_proto_rawDescGZIP() []byte {
 	return file_ostraka_v1_jobs_proto_rawDescData
 }
 
-var file_ostraka_v1_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_ostraka_v1_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_ostraka_v1_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_ostraka_v1_jobs_proto_goTypes = []any{
-	(JobState)(0),                // 0: ostraka.v1.JobState
-	(*ChangeRequest)(nil),        // 1: ostraka.v1.ChangeRequest
-	(*AddNode)(nil),              // 2: ostraka.v1.AddNode
-	(*RemoveNode)(nil),           // 3: ostraka.v1.RemoveNode
-	(*Reshard)(nil),              // 4: ostraka.v1.Reshard
-	(*MoveSlots)(nil),            // 5: ostraka.v1.MoveSlots
-	(*SetReplicas)(nil),          // 6: ostraka.v1.SetReplicas
-	(*ChangeResponse)(nil),       // 7: ostraka.v1.ChangeResponse
-	(*Plan)(nil),                 // 8: ostraka.v1.Plan
-	(*Job)(nil),                  // 9: ostraka.v1.Job
-	(*JobsRequest)(nil),          // 10: ostraka.v1.JobsRequest
-	(*JobsResponse)(nil),         // 11: ostraka.v1.JobsResponse
-	(*CancelJobRequest)(nil),     // 12: ostraka.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),    // 13: ostraka.v1.CancelJobResponse
-	(*Balancing)(nil),            // 14: ostraka.v1.Balancing
-	(*SetBalancingRequest)(nil),  // 15: ostraka.v1.SetBalancingRequest
-	(*SetBalancingResponse)(nil), // 16: ostraka.v1.SetBalancingResponse
-	(*ObserveRequest)(nil),       // 17: ostraka.v1.ObserveRequest
-	(*ObserveResponse)(nil),      // 18: ostraka.v1.ObserveResponse
-	(*ObservedGroup)(nil),        // 19: ostraka.v1.ObservedGroup
+	(Split)(0),                   // 0: ostraka.v1.Split
+	(JobState)(0),                // 1: ostraka.v1.JobState
+	(*ChangeRequest)(nil),        // 2: ostraka.v1.ChangeRequest
+	(*AddNode)(nil),              // 3: ostraka.v1.AddNode
+	(*RemoveNode)(nil),           // 4: ostraka.v1.RemoveNode
+	(*Reshard)(nil),              // 5: ostraka.v1.Reshard
+	(*MoveSlots)(nil),            // 6: ostraka.v1.MoveSlots
+	(*SetReplicas)(nil),          // 7: ostraka.v1.SetReplicas
+	(*ChangeResponse)(nil),       // 8: ostraka.v1.ChangeResponse
+	(*Plan)(nil),                 // 9: ostraka.v1.Plan
+	(*Job)(nil),                  // 10: ostraka.v1.Job
+	(*JobsRequest)(nil),          // 11: ostraka.v1.JobsRequest
+	(*JobsResponse)(nil),         // 12: ostraka.v1.JobsResponse
+	(*CancelJobRequest)(nil),     // 13: ostraka.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),    // 14: ostraka.v1.CancelJobResponse
+	(*Balancing)(nil),            // 15: ostraka.v1.Balancing
+	(*SetBalancingRequest)(nil),  // 16: ostraka.v1.SetBalancingRequest
+	(*SetBalancingResponse)(nil), // 17: ostraka.v1.SetBalancingResponse
+	(*ObserveRequest)(nil),       // 18: ostraka.v1.ObserveRequest
+	(*ObserveResponse)(nil),      // 19: ostraka.v1.ObserveResponse
+	(*ObservedGroup)(nil),        // 20: ostraka.v1.ObservedGroup
 }
 var file_ostraka_v1_jobs_proto_depIdxs = []int32{
-	2,  // 0: ostraka.v1.ChangeRequest.add_node:type_name -> ostraka.v1.AddNode
-	3,  // 1: ostraka.v1.ChangeRequest.remove_node:type_name -> ostraka.v1.RemoveNode
-	4,  // 2: ostraka.v1.ChangeRequest.reshard:type_name -> ostraka.v1.Reshard
-	5,  // 3: ostraka.v1.ChangeRequest.move_slots:type_name -> ostraka.v1.MoveSlots
-	6,  // 4: ostraka.v1.ChangeRequest.set_replicas:type_name -> ostraka.v1.SetReplicas
-	9,  // 5: ostraka.v1.ChangeResponse.job:type_name -> ostraka.v1.Job
-	8,  // 6: ostraka.v1.ChangeResponse.plan:type_name -> ostraka.v1.Plan
-	0,  // 7: ostraka.v1.Job.state:type_name -> ostraka.v1.JobState
-	9,  // 8: ostraka.v1.JobsResponse.jobs:type_name -> ostraka.v1.Job
-	9,  // 9: ostraka.v1.CancelJobResponse.job:type_name -> ostraka.v1.Job
-	14, // 10: ostraka.v1.SetBalancingResponse.balancing:type_name -> ostraka.v1.Balancing
-	19, // 11: ostraka.v1.ObserveResponse.groups:type_name -> ostraka.v1.ObservedGroup
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	3,  // 0: ostraka.v1.ChangeRequest.add_node:type_name -> ostraka.v1.AddNode
+	4,  // 1: ostraka.v1.ChangeRequest.remove_node:type_name -> ostraka.v1.RemoveNode
+	5,  // 2: ostraka.v1.ChangeRequest.reshard:type_name -> ostraka.v1.Reshard
+	6,  // 3: ostraka.v1.ChangeRequest.move_slots:type_name -> ostraka.v1.MoveSlots
+	7,  // 4: ostraka.v1.ChangeRequest.set_replicas:type_name -> ostraka.v1.SetReplicas
+	0,  // 5: ostraka.v1.ChangeRequest.split:type_name -> ostraka.v1.Split
+	10, // 6: ostraka.v1.ChangeResponse.job:type_name -> ostraka.v1.Job
+	9,  // 7: ostraka.v1.ChangeResponse.plan:type_name -> ostraka.v1.Plan
+	1,  // 8: ostraka.v1.Job.state:type_name -> ostraka.v1.JobState
+	10, // 9: ostraka.v1.JobsResponse.jobs:type_name -> ostraka.v1.Job
+	10, // 10: ostraka.v1.CancelJobResponse.job:type_name -> ostraka.v1.Job
+	15, // 11: ostraka.v1.SetBalancingResponse.balancing:type_name -> ostraka.v1.Balancing
+	20, // 12: ostraka.v1.ObserveResponse.groups:type_name -> ostraka.v1.ObservedGroup
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_ostraka_v1_jobs_proto_init() }
@@ -1668,7 +1747,7 @@ func file_ostraka_v1_jobs_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_jobs_proto_rawDesc), len(file_ostraka_v1_jobs_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,

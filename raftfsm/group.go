@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ostraka-db/ostraka/raftfsm/internal/rediseval"
 	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
@@ -548,8 +547,6 @@ type Status struct {
 	Move MoveProgress
 	// Hidden are the bytes of keys and values in slots that are moving in or out. Keys, Bytes and Expiring omit them.
 	Hidden uint64
-	// SpansSlots means that the shard has served a Redis write that was atomic across slots.
-	SpansSlots bool
 }
 
 // Status returns how this replica stands.
@@ -567,7 +564,6 @@ func (g *Group) Status() Status {
 		stats, hidden := st.Stats(), st.HiddenStats()
 		s.Keys, s.Bytes = uint64(max(stats.Keys-hidden.Keys-st.InternalKeys(), 0)), uint64(max(stats.Bytes-hidden.Bytes, 0))
 		s.Expiring, s.Hidden = uint64(max(stats.Expiring-hidden.Expiring, 0)), uint64(hidden.Bytes)
-		s.SpansSlots = rediseval.SpansSlots(st)
 		s.Checksum, s.Version, s.Alarm, s.Reads = stats.Checksum, st.Version(), g.replica.host.Alarm(g.spec.Shard), st.Reads()
 	}
 	return s

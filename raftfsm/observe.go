@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ostraka-db/ostraka/raftfsm/internal/rediseval"
 	"github.com/ostraka-db/ostraka/raftfsm/transport"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
@@ -22,6 +23,8 @@ type LedGroup struct {
 	Move          MoveProgress
 	// CopyBytes is how much of a snapshot has been sent to new replicas.
 	CopyBytes int64
+	// SpansSlots means that the shard has served a Redis write that was atomic across slots.
+	SpansSlots bool
 	// Slots are the slots that the shard serves, if asked for.
 	Slots []store.SlotUse
 }
@@ -37,6 +40,7 @@ func (h *Host) LedGroups(slots bool) (led []LedGroup) {
 		g.Voters, g.NonVoters = l.committedMembers()
 		if m, ok := l.fsm.machine.(*shardMachine); ok {
 			g.Bytes, g.Memory = m.Store().Stats().Bytes, m.Store().MemoryStats().Live()
+			g.SpansSlots = rediseval.SpansSlots(m.Store())
 			if slots {
 				g.Slots = m.Store().SlotUses()
 			}

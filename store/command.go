@@ -10,7 +10,7 @@ type command struct {
 	flags Flags
 	args  args
 
-	// eval computes the operation's outcome. Every command has one, except a Compound one.
+	// eval computes the operation's outcome. Every command has one, except a Compound or external one.
 	eval func(input) outcome
 	// grows predicts whether the operation needs more memory. Every MayGrow command has one, except a Compound one.
 	grows func(op *Op, m Meta, p Presence) bool
@@ -66,8 +66,7 @@ var commands = [256]command{
 		eval: evalRestore, grows: restoreGrows,
 	},
 	OpRun: {
-		name: "run", level: 4, flags: Standalone | Writes | MayGrow | ReturnsValue,
-		eval:  func(input) outcome { return outcome{status: StatusInvalid} }, // see Op
+		name: "run", level: 4, flags: Standalone | Writes | MayGrow | ReturnsValue | external,
 		grows: func(op *Op, _ Meta, _ Presence) bool { return op.Grows },
 	},
 }
@@ -92,6 +91,7 @@ const (
 	needsKey   // a missing key gives StatusNotFound, without evaluation
 	missingOK  // StatusNotFound does not abort a batch
 	keepsValue // the new value begins with the old one
+	external   // the store's owner evaluates it, through a Tx
 	returnsTTL // Result.Number is the key's remaining TTL
 
 	anywhere = Standalone | InBatch

@@ -25,7 +25,7 @@ func rowProblem(c command) string {
 		return "neither writes nor reads"
 	case has(Compound) && has(InBatch):
 		return "batches can't be nested"
-	case (c.eval == nil) != has(Compound):
+	case (c.eval == nil) != has(Compound|external):
 		return "needs either an evaluation function or Compound"
 	case (c.grows != nil) != (has(MayGrow) && !has(Compound)):
 		return "MayGrow and a growth function go together"
@@ -108,7 +108,7 @@ func sampleOp(k OpKind) Op {
 // Admission and batches trust the flags, so each is checked against what the evaluation function does.
 func TestFlagsMatchEvaluation(t *testing.T) {
 	for _, k := range OpKinds() {
-		if k.Has(Compound) {
+		if commands[k].eval == nil {
 			continue
 		}
 		op, old := sampleOp(k), []byte("7")
@@ -190,7 +190,7 @@ func TestCommandsDoNotAllocate(t *testing.T) {
 	s.Apply(1, &Op{Kind: OpSet, Key: []byte("x")})
 	reset := Op{Kind: OpSet, Key: []byte("k"), Value: []byte("7"), TTL: 1000}
 	for _, k := range OpKinds() {
-		if !k.Has(Standalone) || k.Has(Compound) {
+		if !k.Has(Standalone) || commands[k].eval == nil {
 			continue
 		}
 		op := sampleOp(k)

@@ -102,6 +102,7 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 		return err
 	}
 	var stats Stats
+	var counts KeyCounts
 	var earliest Time
 	attached := 0
 	fail := func(r *record, what string) { err = fmt.Errorf("%q, %+v: %s", r.key, r, what) }
@@ -133,14 +134,15 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 				}
 			}
 			stats.add(&r, r.checksum())
+			counts.add(r.key, 1)
 		})
 		more = from != 0
 	}
 	if err != nil {
 		return err
 	}
-	if attached != t.attached {
-		return fmt.Errorf("%d attached, want %d", t.attached, attached)
+	if attached != t.attached || counts != t.counts {
+		return fmt.Errorf("%d attached and %+v, want %d and %+v", t.attached, t.counts, attached, counts)
 	}
 	if stats != t.stats || earliest != t.nextExpiry {
 		return fmt.Errorf("%+v, next expiry %d, want %+v, %d", t.stats, t.nextExpiry, stats, earliest)

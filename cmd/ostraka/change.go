@@ -34,7 +34,7 @@ the address at which the other nodes reach it. If the node would hold nothing, s
 	}
 	cmd.Flags().BoolVar(&add.KeepShards, "keep-shards", false, "add no shards, even if the node then holds no data")
 	cmd.Flags().StringVar(&add.Zone, "zone", "", "`name` of the node's failure domain, if it was started without --zone")
-	return a.changeCommand(cmd, func(args []string) (client.ClusterChange, error) {
+	return a.splitCommand(cmd, func(args []string) (client.ClusterChange, error) {
 		add.ID, add.Address, _ = strings.Cut(strings.TrimSpace(args[0]), "=")
 		if add.ID == "" || add.Address == "" {
 			return nil, usagef("%q: expected ID=HOST:PORT, such as n4=10.0.0.4:7400", args[0])
@@ -74,7 +74,7 @@ can. It is refused if a node would pass its memory limit.` + jobHelp,
 		Args:    cobra.NoArgs,
 	}
 	cmd.Flags().IntVar(&shards, "shards", 0, "number of shards afterwards, 1 to 256")
-	return a.changeCommand(cmd, func([]string) (client.ClusterChange, error) {
+	return a.splitCommand(cmd, func([]string) (client.ClusterChange, error) {
 		return client.Reshard{Shards: shards}, cmp.Or(required(cmd, "shards"), inRange("shards", shards, 1, shardsMax))
 	})
 }
@@ -93,7 +93,7 @@ node would pass its memory limit.` + jobHelp,
 	}
 	cmd.Flags().StringVar(&slots, "slots", "", "one slot or a `range` of slots, from 0 to 16383")
 	cmd.Flags().Uint32Var((*uint32)(&move.To), "to-shard", 0, "`id` of the shard that gets them")
-	return a.changeCommand(cmd, func([]string) (client.ClusterChange, error) {
+	return a.splitCommand(cmd, func([]string) (client.ClusterChange, error) {
 		var err error
 		move.Slots.From, move.Slots.To, err = parseSlots(slots)
 		return move, cmp.Or(required(cmd, "slots", "to-shard"), err)
@@ -138,6 +138,18 @@ func (a *app) changeCommand(cmd *cobra.Command, parse func([]string) (client.Clu
 		return a.change(cmd.Context(), f, change)
 	}
 	return cmd
+}
+
+// splitCommand is changeCommand for a command that may move slots.
+func (a *app) splitCommand(cmd *cobra.Command, parse func([]string) (client.ClusterChange, error)) *cobra.Command {
+	yes := cmd.Flags().Bool("yes", false, "move slots even if Redis clients have written atomically across slots")
+	return a.changeCommand(cmd, func(args []string) (client.ClusterChange, error) {
+		change, err := parse(args)
+		if *yes {
+			change = client.AllowSplit{ClusterChange: change}
+		}
+		return change, err
+	})
 }
 
 // changeOutput is what a change prints with --json.

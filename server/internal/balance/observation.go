@@ -43,6 +43,18 @@ type Group struct {
 	MoveBytes int64
 	// CopyBytes is how much of a snapshot has been sent to new replicas.
 	CopyBytes int64
+	// SpansSlots means that the shard has served a Redis write that was atomic across slots.
+	SpansSlots bool
+}
+
+// spansSlots reports whether any shard does.
+func (o *Observation) spansSlots() bool {
+	for _, g := range o.Groups {
+		if g.SpansSlots {
+			return true
+		}
+	}
+	return false
 }
 
 // hasOnly reports whether the configuration is known and holds no replica besides members.

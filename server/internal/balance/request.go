@@ -23,6 +23,8 @@ type Request struct {
 	// Node and MemoryLimit describe the blank node that a JobAddNode adds, unless it is a member already.
 	Node        shard.Node
 	MemoryLimit int64
+	// AllowSplit moves slots even if Redis writes have been atomic across slots. AvoidSplit then adds no shards.
+	AllowSplit, AvoidSplit bool
 }
 
 // Started is the outcome of Start.
@@ -37,6 +39,7 @@ type Started struct {
 
 // Start adds a job to the state, or finds the running one that does the same. Errors: RefusedError.
 func Start(s *raftfsm.ClusterState, obs *Observation, r Request) (Started, error) {
+	r.Change.KeepShards = r.Change.KeepShards || r.AvoidSplit && obs.spansSlots()
 	next := editable(s)
 	if job := sameJob(next, r.Change); job != nil {
 		return join(s, next, obs, job, r.Change)
@@ -73,8 +76,16 @@ func Start(s *raftfsm.ClusterState, obs *Observation, r Request) (Started, error
 	if len(plan.Steps) == 0 || unfinished > 0 && inEffect(s, r.Change, plan) {
 		return Started{State: s, Plan: Plan{Shards: countShards(s.Map)}}, nil
 	}
+	if splits := movesSlots(r.Change) || r.Change.Kind == raftfsm.JobAddNode && !r.Change.KeepShards; splits &&
+		plan.Work.Slots > 0 && plan.Shards > 1 && obs.spansSlots() && !r.AllowSplit {
+		return Started{}, errSplit
+	}
 	return Started{State: next, Job: job.ID, Plan: plan}, nil
 }
+
+const errSplit = RefusedError("Redis clients have used transactions, scripts or commands on keys of several slots, " +
+	"which fail with CROSSSLOT once those are in different shards: first give such keys one hash tag or a database " +
+	"above 0, then repeat the command with --yes; add-node also takes --keep-shards")
 
 // inEffect reports whether a change has been made already, so that the steps of a plan are those of other jobs.
 func inEffect(s *raftfsm.ClusterState, c raftfsm.Change, plan Plan) bool {

@@ -47,8 +47,8 @@ func (n *Node) askToJoin(address string) error {
 	defer cancel()
 	add := &ostrakapb.AddNode{Id: string(n.cfg.ID), Address: n.advertisedAddress()}
 	return n.withConn("", address, func(conn *grpc.ClientConn) error {
-		_, err := ostrakapb.NewClusterClient(conn).Change(ctx,
-			&ostrakapb.ChangeRequest{Change: &ostrakapb.ChangeRequest_AddNode{AddNode: add}})
+		_, err := ostrakapb.NewClusterClient(conn).Change(ctx, &ostrakapb.ChangeRequest{
+			Change: &ostrakapb.ChangeRequest_AddNode{AddNode: add}, Split: ostrakapb.Split_SPLIT_AVOID})
 		return err
 	})
 }

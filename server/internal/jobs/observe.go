@@ -130,7 +130,7 @@ func merge(m *shard.Map, parts []*ostrakapb.ObserveResponse, slots bool) *balanc
 			obs.Groups[id] = balance.Group{Leader: node, Voters: convert[shard.ReplicaID](g.GetVoters()),
 				NonVoters: convert[shard.ReplicaID](g.GetNonVoters()), Bytes: int64(g.GetBytes()),
 				Memory: int64(g.GetMemoryBytes()), Move: shard.Epoch(g.GetMove()), MoveBytes: int64(g.GetMoveBytes()),
-				CopyBytes: int64(g.GetCopyBytes())}
+				CopyBytes: int64(g.GetCopyBytes()), SpansSlots: g.GetSpansSlots()}
 			for j, slot := range g.GetSlots() {
 				if slots && slot < shard.SlotCount && j < len(g.GetSlotBytes()) {
 					obs.SlotBytes[slot] = int64(g.GetSlotBytes()[j])
@@ -164,7 +164,8 @@ func observeHost(host *raftfsm.Host, slots bool) *ostrakapb.ObserveResponse {
 	for _, g := range host.LedGroups(slots) {
 		group := &ostrakapb.ObservedGroup{Group: uint32(g.Group), Term: g.Term, Voters: convert[uint64](g.Voters),
 			NonVoters: convert[uint64](g.NonVoters), Bytes: uint64(g.Bytes), MemoryBytes: uint64(g.Memory),
-			Move: uint64(g.Move.ID), MoveBytes: uint64(g.Move.Bytes), CopyBytes: uint64(g.CopyBytes)}
+			Move: uint64(g.Move.ID), MoveBytes: uint64(g.Move.Bytes), CopyBytes: uint64(g.CopyBytes),
+			SpansSlots: g.SpansSlots}
 		for _, slot := range g.Slots {
 			if slot.Stats.Bytes > 0 {
 				group.Slots = append(group.Slots, uint32(slot.Slot))

@@ -43,7 +43,8 @@ func (s *Service) Change(ctx context.Context, r *ostrakapb.ChangeRequest) (*ostr
 			if state.FormatLevel < raftfsm.ChangeLevel {
 				return nil, raftfsm.ErrChangeLevel
 			}
-			request := balance.Request{Change: change}
+			request := balance.Request{Change: change, AllowSplit: r.GetSplit() == ostrakapb.Split_SPLIT_ALLOW,
+				AvoidSplit: r.GetSplit() == ostrakapb.Split_SPLIT_AVOID && r.GetAddNode() != nil}
 			if add := r.GetAddNode(); add != nil {
 				if err := s.probe(ctx, state, add, &request); err != nil {
 					return nil, err
@@ -53,7 +54,7 @@ func (s *Service) Change(ctx context.Context, r *ostrakapb.ChangeRequest) (*ostr
 		},
 		func(leader ostrakapb.ClusterClient) (*ostrakapb.ChangeResponse, error) {
 			return leader.Change(ctx,
-				&ostrakapb.ChangeRequest{Forwarded: true, DryRun: r.GetDryRun(), Change: r.Change})
+				&ostrakapb.ChangeRequest{Forwarded: true, DryRun: r.GetDryRun(), Change: r.Change, Split: r.GetSplit()})
 		})
 }
 
