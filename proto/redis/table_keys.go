@@ -1,33 +1,48 @@
 package redis
 
 var keyCommands = group("generic",
-	row("copy", -3, Write|Grows, "Copy a key", at(1, r), at(2, w)),
+	row("copy", -3, Write|Grows, "Copy a key", at(1, r), at(2, w)).
+		differs("With DB, both keys must still be in one shard."),
 	row("del", -2, Write|PerKey, "Delete keys", from(1, w)),
 	row("dump", 2, 0, "Serialize a value", at(1, r)),
 	row("exists", -2, PerKey, "Count the keys that exist", from(1, r)),
 	row("expire", -3, Write, "Set a time to live in seconds", at(1, w)),
 	row("expireat", -3, Write, "Set an expiry time in Unix seconds", at(1, w)),
 	row("expiretime", 2, 0, "Get the expiry time in Unix seconds", at(1, r)),
-	row("keys", 2, Keyspace, "List the keys that match a pattern"),
-	row("move", 3, Write, "Move a key to another database", at(1, rw)),
+	row("keys", 2, Keyspace, "List the keys that match a pattern").
+		differs("In a transaction or script it sees only the keys of the shard that runs it."),
+	row("move", 3, Write, "Move a key to another database", at(1, rw)).
+		differs("Both databases must have the key in one shard. It copies the value."),
 	container("object", "Inspect values"),
-	row("object|encoding", 3, 0, "Name a value's encoding", at(2, r)),
-	row("object|freq", 3, 0, "Get a key's access frequency", at(2, r)),
-	row("object|idletime", 3, 0, "Get the seconds since a key was used", at(2, r)),
-	row("object|refcount", 3, 0, "Count the references to a value", at(2, r)),
+	row("object|encoding", 3, 0, "Name a value's encoding", at(2, r)).
+		differs("It names the general encoding of the type, such as raw or hashtable, whatever the size."),
+	row("object|freq", 3, 0, "Get a key's access frequency", at(2, r)).
+		differs("It fails for a key that exists: access is not tracked."),
+	row("object|idletime", 3, 0, "Get the seconds since a key was used", at(2, r)).
+		differs("It fails for a key that exists: access is not tracked."),
+	row("object|refcount", 3, 0, "Count the references to a value", at(2, r)).
+		differs("It is always 1."),
 	help("object"),
 	row("persist", 2, Write, "Remove a time to live", at(1, w)),
 	row("pexpire", -3, Write, "Set a time to live in milliseconds", at(1, w)),
 	row("pexpireat", -3, Write, "Set an expiry time in Unix milliseconds", at(1, w)),
 	row("pexpiretime", 2, 0, "Get the expiry time in Unix milliseconds", at(1, r)),
 	row("pttl", 2, 0, "Get the time to live in milliseconds", at(1, r)),
-	row("randomkey", 1, Keyspace, "Get a random key"),
-	row("rename", 3, Write, "Rename a key", at(1, rw), at(2, w)),
-	row("renamenx", 3, Write, "Rename a key unless the new name exists", at(1, rw), at(2, w)),
+	row("randomkey", 1, Keyspace, "Get a random key").
+		differs("It reads all keys of one slot. In a transaction or script it sees only one shard."),
+	row("rename", 3, Write, "Rename a key", at(1, rw), at(2, w)).
+		differs("Between slots it copies a collection."),
+	row("renamenx", 3, Write, "Rename a key unless the new name exists", at(1, rw), at(2, w)).
+		differs("Between slots it copies a collection."),
 	row("restore", -4, Write|Grows, "Create a key from the output of DUMP", at(1, w)),
-	row("scan", -2, 0, "Iterate over the keys"),
-	row("sort", -2, Write|Grows, "Sort a list, set or sorted set", at(1, r), stored(2, sortOptions...)),
-	row("sort_ro", -2, 0, "Sort without storing", at(1, r)),
+	row("scan", -2, 0, "Iterate over the keys").
+		differs("A call reads all keys of a slot, and returns about 1/64 of them or more, whatever COUNT says. A "+
+			"database above 0 is one slot."),
+	row("sort", -2, Write|Grows, "Sort a list, set or sorted set", at(1, r), stored(2, sortOptions...)).
+		differs("ALPHA compares bytes, not by a locale. The keys of BY and GET must be in the same shard. It goes "+
+			"through the log even without STORE."),
+	row("sort_ro", -2, 0, "Sort without storing", at(1, r)).
+		differs("ALPHA compares bytes, not by a locale. The keys of BY and GET must be in the same shard."),
 	row("touch", -2, PerKey, "Count the keys that exist", from(1, r)),
 	row("ttl", 2, 0, "Get the time to live in seconds", at(1, r)),
 	row("type", 2, 0, "Get a value's type", at(1, r)),

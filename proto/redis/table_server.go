@@ -17,13 +17,19 @@ var serverCommands = group("server",
 	row("config|resetstat", 2, Local|NoScript, "Reset the statistics"),
 	row("config|set", -4, Local|NoScript, "Change settings"),
 	help("config"),
-	row("dbsize", 1, Keyspace, "Count the database's keys"),
-	row("flushall", -1, Write|Keyspace, "Delete the keys of all databases"),
-	row("flushdb", -1, Write|Keyspace, "Delete the database's keys"),
+	row("dbsize", 1, Keyspace, "Count the database's keys").
+		differs("In a transaction or script it counts only the keys of the shard that runs it."),
+	row("flushall", -1, Write|Keyspace, "Delete the keys of all databases").
+		differs("It deletes in steps, between which other commands run. In a transaction or script it is atomic, "+
+			"and needs a cluster of one shard."),
+	row("flushdb", -1, Write|Keyspace, "Delete the database's keys").
+		differs("It deletes in steps, between which other commands run. In a transaction or script it is atomic, "+
+			"and needs the whole database in one shard."),
 	row("flushstep", 3, Write|Keyspace|Internal, "Delete some of a shard's keys, from a cursor on"),
 	row("info", -1, Local, "Get facts and statistics"),
 	container("memory", "Inspect memory use"),
-	row("memory|usage", -3, 0, "Get the bytes that a key takes", at(2, r)),
+	row("memory|usage", -3, 0, "Get the bytes that a key takes", at(2, r)).
+		differs("It estimates the bytes in one replica. SAMPLES has no effect."),
 	help("memory"),
 	row("role", 1, Local|NoScript, "Get the replication role"),
 	container("slowlog", "Inspect slow commands"),
@@ -31,5 +37,6 @@ var serverCommands = group("server",
 	row("slowlog|len", 2, Local, "Count recent slow commands"),
 	row("slowlog|reset", 2, Local, "Forget recent slow commands"),
 	help("slowlog"),
-	row("time", 1, Local|Evaluated, "Get the time"),
+	row("time", 1, Local|Evaluated, "Get the time").
+		differs("In a transaction or script it is the time of the log entry, in whole milliseconds."),
 )

@@ -1,0 +1,76 @@
+package redis
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "rewrite docs/redis-commands.md")
+
+const manualPath = "../../docs/redis-commands.md"
+
+const manualIntroduction = `# Redis commands
+
+<!-- Generated from the command table: go test ./proto/redis -run Manual -update -->
+
+These are all the commands of the Redis ports. Any other gets "unknown command" or "unknown subcommand". Replies and
+error texts are those of Redis 7.2, apart from the differences in the tables and these, which hold for all commands:
+
+- The keys of one command, transaction or script must be in one shard, or it fails with CROSSSLOT. Commands marked
+  *split* run on each shard that they concern, and are atomic on each.
+- Keys and strings are bounded by the cluster's key and value limits, not by 512 MB.
+- A command, transaction or script that exceeds the limit on its work or on its reply fails, and writes nothing.
+- Where Redis leaves an order or a random choice undefined, Ostraka's is another.
+- Commands marked *write* go through the replicated log. Those marked *grows* are refused when memory is full.
+`
+
+var groupTitles = map[string]string{
+	"connection": "Connection", "server": "Server", "cluster": "Cluster", "transactions": "Transactions",
+	"pubsub": "Publish and subscribe", "generic": "Keys", "string": "Strings", "bitmap": "Bitmaps", "hash": "Hashes",
+	"list": "Lists", "set": "Sets", "sorted-set": "Sorted sets", "stream": "Streams", "hyperloglog": "HyperLogLog",
+	"geo": "Geo", "scripting": "Scripting",
+}
+
+func manual() string {
+	page, group := []byte(manualIntroduction), ""
+	for _, c := range Commands() {
+		if c.Is(Internal) || len(c.Subcommands) > 0 && c.Arity < -1 && c.Differences == "" {
+			continue
+		}
+		if c.Group != group {
+			group = c.Group
+			page = fmt.Appendf(page, "\n## %s\n\n", groupTitles[group])
+			page = append(page, "| Command | Purpose | Kind | Differences |\n|---|---|---|---|\n"...)
+		}
+		name := strings.ToUpper(strings.ReplaceAll(c.Name, "|", " "))
+		page = fmt.Appendf(page, "| `%s` | %s | %s | %s |\n", name, c.Summary, marks(c), c.Differences)
+	}
+	return string(page)
+}
+
+func marks(c *Command) string {
+	var words []string
+	for _, mark := range []struct {
+		flags Flags
+		word  string
+	}{{Write, "write"}, {Grows, "grows"}, {Blocking, "blocking"}, {PerKey | Keyspace, "split"}} {
+		if c.Is(mark.flags) {
+			words = append(words, mark.word)
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
+func TestManualIsCurrent(t *testing.T) {
+	if *update {
+		if err := os.WriteFile(manualPath, []byte(manual()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if page, err := os.ReadFile(manualPath); string(page) != manual() {
+		t.Errorf("%s is out of date (%v): run go test ./proto/redis -run Manual -update", manualPath, err)
+	}
+}
