@@ -29,12 +29,13 @@ var mayImport = map[string][]string{
 	// The state machines know nothing of Raft, disks or networks.
 	"raftfsm/internal/codec":     {},
 	"raftfsm/internal/metastate": {"raftfsm/internal/codec", "shard"},
+	"raftfsm/internal/geo":       {},
 	"raftfsm/internal/pagetree":  {},
 	"raftfsm/internal/shardstate": {"raftfsm/internal/codec", "raftfsm/internal/rediseval", "raftfsm/knownbad", "store",
 		"shard"},
 	"raftfsm/internal/script": {"proto/resp"},
 	"raftfsm/internal/rediseval": {"raftfsm/internal/pagetree", "raftfsm/internal/script", "proto/redis", "proto/resp",
-		"proto/rdb", "store", "shard"},
+		"raftfsm/internal/geo", "proto/rdb", "store", "shard"},
 	// The request path. Only kvgrpc and forward speak a protocol.
 	"server/internal/reqerr":  {"raftfsm", "shard"},
 	"server/internal/latency": {},

@@ -3,7 +3,7 @@
 //
 // A tree is addressed by key, by position, or both. Each interior entry counts the leaf entries under it, so that
 // either takes O(log n) page reads. A tree that is only addressed by position, such as a list, may hold its keys in
-// any order. One that is addressed by key may call InsertAt and InsertAll only to append keys that are in order.
+// any order. One that is addressed by key may call InsertAt and InsertAll only at its ends, with keys in order.
 // Several maps share a tree by a prefix byte. Pages stay full under appends only at the two ends of the tree, so the
 // map that is appended to should come last.
 //
