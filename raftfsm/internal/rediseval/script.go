@@ -215,7 +215,8 @@ type scriptItem struct {
 }
 
 func (c *call) scriptItems() (items []scriptItem) {
-	c.tx.Ascend(shard.Reserved(shard.KindScript), shard.Reserved(shard.KindScript+1), func(key []byte, e store.Entry) bool {
+	from, to := shard.Reserved(shard.KindScript), shard.Reserved(shard.KindScript+1)
+	c.tx.Ascend(from, to, func(key []byte, e store.Entry) bool {
 		c.spend(keyWork)
 		items = append(items, scriptItem{key, e})
 		return true

@@ -71,11 +71,12 @@ func TestScriptCommandsMatchRedis(t *testing.T) {
 	compareWithRedis(t, [][]string{
 		{"evalsha", sha, "0"}, {"evalsha", "short", "x"}, {"script", "exists", sha, "x"}, {"script", "load", write},
 		{"evalsha", strings.ToUpper(sha), "0"}, {"evalsha_ro", sha, "0"}, {"script", "exists", sha, sha[:39]},
-		{"script", "flush", "x"}, {"flushall"}, {"evalsha", sha, "0"}, {"script", "flush", "async"}, {"evalsha", sha, "0"},
-		{"eval", write, "0"}, {"evalsha", sha, "0"}, {"eval_ro", write, "0"}, {"eval", "", "0"},
+		{"script", "flush", "x"}, {"flushall"}, {"evalsha", sha, "0"}, {"script", "flush", "async"},
+		{"evalsha", sha, "0"}, {"eval", write, "0"}, {"evalsha", sha, "0"}, {"eval_ro", write, "0"}, {"eval", "", "0"},
 		{"eval_ro", "return redis.call('get', KEYS[1])", "1", "k"},
 		{"eval", write, "x"}, {"eval", write, "-1"}, {"eval", write, "2", "k"},
-		{"eval", "#!lua\n\nerror('x')", "0"}, {"eval", "#!lua", "0"}, {"eval", "#!js\n", "0"}, {"eval", "#!lua a=b\n", "0"},
+		{"eval", "#!lua\n\nerror('x')", "0"}, {"eval", "#!lua", "0"}, {"eval", "#!js\n", "0"},
+		{"eval", "#!lua a=b\n", "0"},
 		{"eval", "#!lua flags=allow-oom,x\n", "0"}, {"eval", "#!lua flags=\nreturn 1", "0"},
 		{"eval", "#!lua flags=no-writes\n" + write, "0"}, {"eval_ro", "#!lua\nreturn 1", "0"},
 		{"eval_ro", "#!lua flags=no-writes,allow-stale\nreturn 1", "0"},
@@ -149,7 +150,8 @@ func TestPatternsMatchRedis(t *testing.T) {
 	var commands [][]string
 	for range testseed.Effort(1500, 100_000) {
 		commands = append(commands, []string{"eval", source, "0", join("a", "b", "1", " ", "(", ")", "-", "]"),
-			join("a", "b", ".", "%a", "%D", "%", "*", "+", "-", "?", "(", ")", "[", "]", "^", "$", "%1", "%b()", "%f[a]")})
+			join("a", "b", ".", "%a", "%D", "%", "*", "+", "-", "?", "(", ")", "[", "]",
+				"^", "$", "%1", "%b()", "%f[a]")})
 	}
 	compareWithRedis(t, commands)
 }
@@ -223,7 +225,8 @@ func TestOldestScriptsAreEvicted(t *testing.T) {
 		s := newTestShard(t)
 		var shas []string
 		for i := range room + 2 {
-			shas = append(shas, string(s.do("script", "load", fmt.Sprint("return ", i, strings.Repeat(" ", padding))).Bytes))
+			source := fmt.Sprint("return ", i, strings.Repeat(" ", padding))
+			shas = append(shas, string(s.do("script", "load", source).Bytes))
 		}
 		for i, exists := range s.do(append([]string{"script", "exists"}, shas...)...).Elements {
 			if (exists.Int == 1) != (i >= 2) {

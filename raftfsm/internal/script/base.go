@@ -26,8 +26,8 @@ func baseFunctions() library {
 		"type":           func(m *machine) int { return m.pushString(m.anyArg(1).Type().String()) },
 		"tostring":       func(m *machine) int { return m.push(m.describe(m.anyArg(1))) },
 		"rawget":         func(m *machine) int { return m.push(m.rawGet(m.tableArg(1), m.anyArg(2))) },
-		"rawset":         func(m *machine) int { m.rawSet(m.tableArg(1), m.anyArg(2), m.anyArg(3)); return m.push(m.arg(1)) },
-		"rawequal":       func(m *machine) int { m.weigh(m.arg(1)); return m.push(lua.LBool(m.anyArg(1) == m.anyArg(2))) },
+		"rawset":         rawset,
+		"rawequal":       rawequal,
 		"collectgarbage": func(m *machine) int { return m.pushInt(0) },
 		"gcinfo":         func(m *machine) int { return m.pushInt(0) },
 	}
@@ -190,6 +190,16 @@ func setmetatable(m *machine) int {
 	m.checkWritable(t)
 	t.meta = meta
 	return m.push(t)
+}
+
+func rawset(m *machine) int {
+	m.rawSet(m.tableArg(1), m.anyArg(2), m.anyArg(3))
+	return m.push(m.arg(1))
+}
+
+func rawequal(m *machine) int {
+	m.weigh(m.arg(1))
+	return m.push(lua.LBool(m.anyArg(1) == m.anyArg(2)))
 }
 
 func next(m *machine) int {

@@ -30,19 +30,20 @@ const off, on, asNull = 0, 1, 2
 var switchNames = []string{off: "off", on: "on", asNull: "null"}
 
 func jsonFunctions() library {
+	const top = math.MaxInt32
 	return library{
 		"encode":                  jsonEncode,
 		"decode":                  jsonDecode,
-		"encode_max_depth":        func(m *machine) int { return m.intSetting(1, &m.json.encodeDepth, 1, math.MaxInt32) },
-		"decode_max_depth":        func(m *machine) int { return m.intSetting(1, &m.json.decodeDepth, 1, math.MaxInt32) },
+		"encode_max_depth":        func(m *machine) int { return m.intSetting(1, &m.json.encodeDepth, 1, top) },
+		"decode_max_depth":        func(m *machine) int { return m.intSetting(1, &m.json.decodeDepth, 1, top) },
 		"encode_number_precision": func(m *machine) int { return m.intSetting(1, &m.json.precision, 1, 14) },
 		"encode_keep_buffer":      func(m *machine) int { return m.switchSetting(&m.json.keepBuffer, on) },
 		"encode_invalid_numbers":  func(m *machine) int { return m.switchSetting(&m.json.encodeInvalid, asNull) },
 		"decode_invalid_numbers":  func(m *machine) int { return m.switchSetting(&m.json.decodeInvalid, on) },
 		"encode_sparse_array": func(m *machine) int {
 			m.stack.SetTop(3)
-			return m.switchSetting(&m.json.sparseToObject, on) + m.intSetting(2, &m.json.sparseRatio, 0, math.MaxInt32) +
-				m.intSetting(3, &m.json.sparseSafe, 0, math.MaxInt32)
+			return m.switchSetting(&m.json.sparseToObject, on) + m.intSetting(2, &m.json.sparseRatio, 0, top) +
+				m.intSetting(3, &m.json.sparseSafe, 0, top)
 		},
 	}
 }

@@ -55,7 +55,8 @@ func init() {
 	}
 
 	state, meta := lua.NewState(lua.Options{SkipOpenLibs: true}), metamethods().native()
-	for _, v := range []lua.LValue{lua.LNil, lua.LTrue, lua.LNumber(0), lua.LString(""), trampoline, globals, jsonNull{}} {
+	oneOfEachType := []lua.LValue{lua.LNil, lua.LTrue, lua.LNumber(0), lua.LString(""), trampoline, globals, jsonNull{}}
+	for _, v := range oneOfEachType {
 		state.SetMetatable(v, meta)
 	}
 	shared = state.G

@@ -24,7 +24,7 @@ func mathFunctions() library {
 		"frexp":      splitExponent,
 		"ldexp":      func(m *machine) int { return m.pushNumber(math.Ldexp(m.numberArg(1), m.intArg(2))) },
 		"pow":        func(m *machine) int { return m.pushNumber(m.pow(m.numberArg(1), m.numberArg(2))) },
-		"atan2":      func(m *machine) int { m.step(seriesSteps); return m.pushNumber(atan2(m.numberArg(1), m.numberArg(2))) },
+		"atan2":      func(m *machine) int { return m.pushNumber(m.atan2(m.numberArg(1), m.numberArg(2))) },
 		"random":     random,
 		"randomseed": func(m *machine) int { m.random = newRand48(uint32(m.intArg(1))); return 0 },
 	}

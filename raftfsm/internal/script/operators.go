@@ -25,7 +25,7 @@ func operators() library {
 		"(closure)":   closure,
 		"(bound)":     loopBound,
 		"(concat)":    concatenate,
-		"(%)":         arithmetic("__mod", func(_ *machine, a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }),
+		"(%)":         arithmetic("__mod", modulo),
 		"(^)":         arithmetic("__pow", (*machine).pow),
 	}
 }
@@ -37,7 +37,7 @@ func metamethods() library {
 		"__index": func(m *machine) int { return m.push(m.index(m.arg(1), m.arg(2))) },
 		"__call":  callObject,
 		"__len":   length,
-		"__eq":    func(m *machine) int { return m.push(lua.LBool(m.compareBy("__eq", m.arg(1), m.arg(2)) == lua.LTrue)) },
+		"__eq":    func(m *machine) int { return m.push(m.compareBy("__eq", m.arg(1), m.arg(2))) },
 		"__lt":    func(m *machine) int { return m.push(lua.LBool(m.less(m.arg(1), m.arg(2)))) },
 		"__le":    lessOrEqual,
 		"__add":   arithmetic("__add", func(_ *machine, a, b float64) float64 { return a + b }),
@@ -237,6 +237,9 @@ func arithmetic(event string, compute func(m *machine, a, b float64) float64) bu
 		return m.push(m.call(handler, left, right))
 	}
 }
+
+// modulo converts the product, so that no processor fuses it with the subtraction.
+func modulo(_ *machine, a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
 func negate(m *machine) int {
 	m.push(m.arg(1))

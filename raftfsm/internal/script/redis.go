@@ -24,8 +24,8 @@ func redisFunctions() library {
 	return library{
 		"call":               redisCall,
 		"pcall":              func(m *machine) int { reply, _ := m.command(); return m.push(reply) },
-		"error_reply":        replyFunction(func(m *machine, s string) *table { return m.errorTable(strings.TrimPrefix(s, "-")) }),
-		"status_reply":       replyFunction(func(m *machine, s string) *table { return m.tableWith("ok", lua.LString(s)) }),
+		"error_reply":        replyFunction((*machine).userErrorTable),
+		"status_reply":       replyFunction((*machine).statusTable),
 		"sha1hex":            sha1hex,
 		"log":                redisLog,
 		"setresp":            setProtocol,
@@ -46,6 +46,12 @@ func (m *machine) errorTable(reply string) *table {
 	}
 	return m.tableWith("err", lua.LString(code+" "+strings.Trim(message, "\r\n")))
 }
+
+func (m *machine) userErrorTable(reply string) *table {
+	return m.errorTable(strings.TrimPrefix(reply, "-"))
+}
+
+func (m *machine) statusTable(status string) *table { return m.tableWith("ok", lua.LString(status)) }
 
 // require raises an error as Redis's own functions do, without a position.
 func (m *machine) require(ok bool, message string) {

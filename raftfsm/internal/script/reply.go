@@ -16,7 +16,7 @@ func (m *machine) readReply(s string) (v lua.LValue, rest string) {
 	line, rest, _ := strings.Cut(s[1:], "\r\n")
 	switch kind {
 	case resp.KindStatus:
-		return m.tableWith("ok", lua.LString(line)), rest
+		return m.statusTable(line), rest
 	case resp.KindError:
 		return m.errorTable(line), rest
 	case resp.KindNull:

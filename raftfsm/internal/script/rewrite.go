@@ -180,20 +180,21 @@ func (r *rewriter) assignment(targets, values []ast.Expr) ast.Stmt {
 			at := r.site(t.Line(), t.Object)
 			object, key := r.expression(t.Object), r.expression(t.Key)
 			if len(targets) == 1 && len(values) == 1 {
-				return &ast.FuncCallStmt{Expr: operator("(set)", at, object, key, r.expression(values[0]))}
+				return set(at, object, key, r.expression(values[0]))
 			}
 			prepare = append(prepare, local([]string{"(object)" + n, "(key)" + n}, object, key))
-			store = append(store, &ast.FuncCallStmt{Expr: operator("(set)", at, name("(object)"+n), name("(key)"+n), value)})
+			store = append(store, set(at, name("(object)"+n), name("(key)"+n), value))
 		case *ast.IdentExpr:
 			if r.variable(t).kind == "global" {
-				store = append(store, &ast.FuncCallStmt{Expr: operator("(set)", r.site(t.Line()), name("_G"+global), value)})
+				store = append(store, set(r.site(t.Line()), name("_G"+global), text(t.Value), value))
 			} else {
 				store = append(store, &ast.AssignStmt{Lhs: []ast.Expr{name(t.Value)}, Rhs: []ast.Expr{value}})
 			}
 		}
 	}
 	slices.Reverse(store)
-	return &ast.DoBlockStmt{Stmts: slices.Concat(prepare, []ast.Stmt{local(temporaries, r.expressions(values)...)}, store)}
+	prepare = append(prepare, local(temporaries, r.expressions(values)...))
+	return &ast.DoBlockStmt{Stmts: append(prepare, store...)}
 }
 
 func (r *rewriter) expressions(list []ast.Expr) []ast.Expr {
@@ -323,7 +324,10 @@ func (r *rewriter) concatenation(e *ast.StringConcatOpExpr, line int) ast.Expr {
 	for _, operand := range operands {
 		r.site(line, operand)
 	}
-	return operator("(concat)", first, r.expressions(operands)...)
+	if last, ok := r.expressions(operands)[len(operands)-1].(*ast.FuncCallExpr); ok {
+		last.AdjustRet = true // (concat) joins all that it gets
+	}
+	return operator("(concat)", first, operands...)
 }
 
 // constructor passes fields to (table) behind their shape: 'v' for a value, 'k' for a key and its value, '*' for all
@@ -383,12 +387,13 @@ func (r *rewriter) variable(e ast.Expr) variable {
 // operator returns a call that yields one value. A last operand that yields several passes them all, and may yield
 // none: operators read missing operands as nil.
 func operator(operator string, at int, operands ...ast.Expr) *ast.FuncCallExpr {
-	if n := len(operands); operator == "(concat)" && isMultiple(operands[n-1]) {
-		operands[n-1].(*ast.FuncCallExpr).AdjustRet = true // it alone counts its operands
-	}
 	call := &ast.FuncCallExpr{Func: name(operator), Args: operands, AdjustRet: true}
 	call.SetLine(at)
 	return call
+}
+
+func set(at int, object, key, value ast.Expr) ast.Stmt {
+	return &ast.FuncCallStmt{Expr: operator("(set)", at, object, key, value)}
 }
 
 // pass returns a call that yields its arguments, and charges for copying them.

@@ -59,13 +59,13 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 		`table.insert({}, -2^40, 1)`:                                                        "steps",
 		`while true do loadstring(big) end`:                                                 "steps",
 		`('a'):rep(5000):find(('a?'):rep(5000))`:                                            "nested pattern items",
-		`cmsgpack.unpack(('\145'):rep(2^20))`:                                               "nested MessagePack values",
+		`cmsgpack.unpack(('\145'):rep(2^20))`:                                               "MessagePack values",
 		`local function f() return 1 + f() end f()`:                                         "nested calls",
 		`local function f() pcall(f) end f()`:                                               "nested pcalls",
-		`local function f() ('a'):gsub('a', f) end f()`:                                     "nested metamethods and callbacks",
-		`local _ = setmetatable({}, {__index = function(t) return t.x end}).x`:              "nested metamethods and callbacks",
+		`local function f() ('a'):gsub('a', f) end f()`:                                     "callbacks",
+		`local _ = setmetatable({}, {__index = function(t) return t.x end}).x`:              "callbacks",
 		`local function f(...) f(1, ...) end f(big:byte(1, 7000))`:                          "values on the stack",
-		`local function f(a, b) local g = function() return a, b end f() end f()`:           "captured variables in scope",
+		`local function f(a, b) local g = function() return a, b end f() end f()`:           "variables in scope",
 	} {
 		checkLimit(t, spent, source, limit)
 	}
@@ -175,7 +175,8 @@ func TestCacheIsBoundedAndComparesSources(t *testing.T) {
 func TestSeriesAgreeWithPackageMath(t *testing.T) {
 	random := testseed.New(t)
 	check := func(name string, x, got, want float64) {
-		if got != want && !(math.Abs(got-want) <= 1e-12*math.Abs(want)+1e-15) && !(math.IsNaN(got) && math.IsNaN(want)) {
+		near := got == want || math.Abs(got-want) <= 1e-12*math.Abs(want)+1e-15
+		if !near && !(math.IsNaN(got) && math.IsNaN(want)) {
 			t.Errorf("%s(%v) = %v, want %v", name, x, got, want)
 		}
 	}
@@ -186,8 +187,9 @@ func TestSeriesAgreeWithPackageMath(t *testing.T) {
 				check(name, x, f.of(x), f.exact(x))
 			}
 		}
-		check("atan2", x, atan2(x, y), math.Atan2(x, y))
-		check("pow", x, newMachine(nil, nil, nil, nil).pow(x, y), math.Pow(x, y))
+		m := newMachine(nil, nil, nil, nil)
+		check("atan2", x, m.atan2(x, y), math.Atan2(x, y))
+		check("pow", x, m.pow(x, y), math.Pow(x, y))
 	}
 }
 
@@ -199,7 +201,8 @@ func fuzzScript(f *testing.F, source string, seeds ...[2]string) {
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		reply, steps := run(source, a, b)
 		again, stepsAgain := run(source, a, b)
-		if reply == string(errInternal) || strings.HasPrefix(reply, "-ERR mismatch") || again != reply || stepsAgain != steps {
+		bug := reply == string(errInternal) || strings.HasPrefix(reply, "-ERR mismatch")
+		if bug || again != reply || stepsAgain != steps {
 			t.Fatalf("%.300q in %d steps, then %.300q in %d", reply, steps, again, stepsAgain)
 		}
 	})
@@ -239,7 +242,8 @@ func BenchmarkJob(b *testing.B) {
 	source := `local rcall = redis.call local options = cmsgpack.unpack(ARGV[1]) `
 	for i := range 40 {
 		source += fmt.Sprintf(`local function helper%d(key, id) -- %s
-			if options['attempts'] > 0 then return rcall('hget', key .. ':' .. id, 'field') end end `, i, strings.Repeat("-", 400))
+			if options['attempts'] > 0 then return rcall('hget', key .. ':' .. id, 'field') end end `,
+			i, strings.Repeat("-", 400))
 	}
 	source += `for id = 1, 15 do helper7('bull:queue', id) end return {cjson.encode(options), 0}`
 	body, args := []byte(source), [][]byte{[]byte("\x82\xa8attempts\x03\xa5token\xa6abcdef")}

@@ -144,7 +144,8 @@ func cosh(x *big.Float) *big.Float { e := exp(x); return scale(add(e, quo(one, e
 
 func isOrdinary(x float64) bool { return x != 0 && math.Abs(x) < inf }
 
-func atan2(y, x float64) float64 {
+func (m *machine) atan2(y, x float64) float64 {
+	m.step(seriesSteps)
 	if !isOrdinary(x) || !isOrdinary(y) {
 		return math.Atan2(y, x)
 	}

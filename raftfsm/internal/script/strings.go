@@ -22,7 +22,7 @@ func stringFunctions() library {
 		"find":    func(m *machine) int { return m.search(true) },
 		"match":   func(m *machine) int { return m.search(false) },
 		"len":     func(m *machine) int { return m.pushInt(len(m.stringArg(1))) },
-		"sub":     func(m *machine) int { return m.pushString(cut(m.stringArg(1), m.intArg(2), m.optionalIntArg(3, -1))) },
+		"sub":     substring,
 		"lower":   editString(func(b []byte) { shiftCase(b, 'A', 'a') }),
 		"upper":   editString(func(b []byte) { shiftCase(b, 'a', 'A') }),
 		"reverse": editString(slices.Reverse[[]byte]),
@@ -46,6 +46,10 @@ func cut(s string, first, last int) string {
 		return ""
 	}
 	return s[first-1 : last]
+}
+
+func substring(m *machine) int {
+	return m.pushString(cut(m.stringArg(1), m.intArg(2), m.optionalIntArg(3, -1)))
 }
 
 func editString(edit func([]byte)) builtin {
