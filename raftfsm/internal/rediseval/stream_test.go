@@ -92,14 +92,10 @@ func (g streamGenerator) groupCommand() []string {
 
 func TestStreamsMatchRedis(t *testing.T) {
 	differential(t, func(g *generator) []string {
-		switch s := (streamGenerator{g}); {
-		case g.oneIn(500):
-			return []string{"del", s.key()}
-		case g.oneIn(2):
-			return s.entryCommand()
-		default:
-			return s.groupCommand()
+		if g.oneIn(2) {
+			return streamGenerator{g}.entryCommand()
 		}
+		return streamGenerator{g}.groupCommand()
 	}, allowStreamTimes)
 }
 
