@@ -63,8 +63,10 @@ func bitfield(c *call) error {
 		bitmap = c.padded(bitmap, size)
 	}
 	c.out.Array(len(ops))
+	wrote := false
 	for _, op := range ops {
 		if n, ok := op.apply(bitmap); ok {
+			wrote = wrote || op.action != fieldGet
 			c.out.Int(n)
 		} else {
 			c.out.Null()
@@ -72,7 +74,9 @@ func bitfield(c *call) error {
 	}
 	if size > 0 && !bytes.Equal(bitmap, k.value) {
 		k.setString(bitmap, keepDeadline)
-		c.notify('$', "setbit", k)
+		if wrote { // a write that fails still pads the string, without an event
+			c.notify('$', "setbit", k)
+		}
 	}
 	return nil
 }

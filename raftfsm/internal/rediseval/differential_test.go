@@ -4,10 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +14,7 @@ import (
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
+	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -32,7 +30,8 @@ const (
 type replyHook func(args []string, got, want *resp.Value)
 
 // differential sends random commands from next, and wrong variants of them, to the evaluator and to a real Redis 7.2.
-// It fails at the first difference in a reply, or in the contents after a round. Rounds alternate RESP2 and RESP3.
+// It fails at the first difference in a reply, in the keyspace events, or in the contents after a round. Rounds
+// alternate RESP2 and RESP3.
 func differential(t *testing.T, next func(g *generator) []string, hooks ...replyHook) {
 	t.Helper()
 	if err := findDifference(t, next, hooks); err != nil {
@@ -42,9 +41,13 @@ func differential(t *testing.T, next func(g *generator) []string, hooks ...reply
 
 func findDifference(t *testing.T, next func(g *generator) []string, hooks []replyHook) error {
 	server := startRedis(t)
+	subscriber := server.subscribe()
 	random := testseed.New(t) // logs the seed if the test fails
 	for round := range testseed.Effort(6, 200) {
-		d := &differ{shard: newTestShard(t), redis: server, hooks: append(slices.Clip(hooks), allowUndefined)}
+		d := &differ{shard: newTestShard(t), redis: server, subscriber: subscriber,
+			changes: store.NewHistory(64 << 20), hooks: append(slices.Clip(hooks), allowUndefined)}
+		d.shard.store.KeepHistory(d.changes)
+		d.changesRead, _ = d.changes.End()
 		d.shard.protocol += resp.Protocol(round % 2)
 		if err := d.round(&generator{Rand: random}, next); err != nil {
 			return fmt.Errorf("round %d, RESP%d: %w", round, d.shard.protocol, err)
@@ -83,18 +86,21 @@ func TestDifferentialCatchesWrongHandlers(t *testing.T) {
 
 // A differ runs one round. The evaluator runs each command at once; Redis gets them in batches.
 type differ struct {
-	shard *testShard
-	redis *realRedis
-	hooks []replyHook
+	shard             *testShard
+	redis, subscriber *realRedis
+	changes           *store.History
+	changesRead       uint64 // an offset in changes
+	hooks             []replyHook
 
 	steps   []differStep
 	checked int // steps[:checked] have been compared
 }
 
-// A differStep is a command for Redis, and the reply that the evaluator leads us to expect.
+// A differStep is a command for Redis, and the reply and events that the evaluator leads us to expect.
 type differStep struct {
-	args []string
-	got  []byte
+	args   []string
+	got    []byte
+	events []string // "db event key"
 }
 
 func (d *differ) round(g *generator, next func(g *generator) []string) error {
@@ -129,17 +135,34 @@ func (d *differ) add(args ...string) {
 		}
 	}()
 	got := d.shard.run(d.shard.program(args)).Replies
-	if bytes.Contains(got, []byte("is not available in a transaction")) && slices.Contains([]string{"set", "rpush", "keys", "get", "lrange", "pexpiretime"}, args[0]) { // until all families have landed
-		return
-	}
+	events := d.newEvents()
 	if popped, _, _ := resp.Parse(got); strings.EqualFold(args[0], "spop") && len(bulks(popped)) > 0 {
 		// Redis would choose other members. It confirms their number, and that it has those chosen here.
 		removed := resp.Writer{}
 		removed.Int(int64(len(bulks(popped))))
-		d.steps = append(d.steps, differStep{append([]string{"srandmember"}, args[1:]...), got})
+		d.steps = append(d.steps, differStep{args: append([]string{"srandmember"}, args[1:]...), got: got})
+		if len(events) > 0 {
+			events[0] = strings.Replace(events[0], "spop", "srem", 1)
+		}
 		args, got = append([]string{"srem", args[1]}, bulks(popped)...), removed.Buf
 	}
-	d.steps = append(d.steps, differStep{args, got})
+	d.steps = append(d.steps, differStep{args, got, events})
+}
+
+// newEvents returns the evaluator's keyspace events since the last call.
+func (d *differ) newEvents() (events []string) {
+	d.changes.Publish()
+	next, err := d.changes.Read(d.changesRead, math.MaxInt, func(_ uint64, c *store.Change) bool {
+		if db, name, ok := shard.SplitEventKey(c.Key); ok {
+			events = append(events, fmt.Sprintf("%d %s %s", db, c.Value[1:], name))
+		}
+		return true
+	})
+	if err != nil {
+		d.shard.t.Fatal(err)
+	}
+	d.changesRead = next
+	return events
 }
 
 // contentReaders has, for each type, a command that returns all of the key "?".
@@ -162,10 +185,12 @@ func (d *differ) addContents() {
 	}
 }
 
-// compare sends Redis the steps that are new, and checks its replies.
+// compare sends Redis the steps that are new, and checks its replies and events. A message ends each step's events.
 func (d *differ) compare() error {
-	for _, step := range d.steps[d.checked:] {
+	first := d.checked
+	for _, step := range d.steps[first:] {
 		d.redis.send(step.args)
+		d.redis.send([]string{"publish", "__keyevent@end", ""})
 	}
 	for ; d.checked < len(d.steps); d.checked++ {
 		step := d.steps[d.checked]
@@ -173,6 +198,16 @@ func (d *differ) compare() error {
 			return fmt.Errorf("%s\nevaluator: %.1500q\nRedis:     %.1500q\nthe last commands on its keys:\n%s",
 				quoteCommand(step.args), step.got, want, d.history(step.args))
 		}
+		d.redis.read()
+	}
+	events := d.subscriber.events()
+	for _, step := range d.steps[first:] {
+		end := slices.Index(events, "end ")
+		if !slices.Equal(step.events, events[:end]) {
+			return fmt.Errorf("%s -> %.80q\nevaluator's events: %q\nRedis's events:     %q",
+				quoteCommand(step.args), step.got, step.events, events[:end])
+		}
+		events = events[end+1:]
 	}
 	return nil
 }
@@ -287,88 +322,4 @@ func keepShape(v *resp.Value) {
 	for i := range v.Elements {
 		keepShape(&v.Elements[i])
 	}
-}
-
-// realRedis is a connection to a Redis server that the test has started.
-type realRedis struct {
-	t      *testing.T
-	conn   net.Conn
-	reader *resp.Reader
-	unsent []byte
-}
-
-func startRedis(t *testing.T) *realRedis {
-	binary := os.Getenv("OSTRAKA_REDIS_SERVER")
-	if binary == "" {
-		t.Skip("set OSTRAKA_REDIS_SERVER to the redis-server of Redis 7.2")
-	}
-	dir, err := os.MkdirTemp("", "redis") // t.TempDir can be too long for a socket's address
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	socket := filepath.Join(dir, "socket")
-	server := exec.CommandContext(t.Context(), binary, "--port", "0", "--unixsocket", socket, "--save", "", "--dir", dir)
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { server.Wait() })
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		conn, err := net.Dial("unix", socket)
-		if err == nil {
-			t.Cleanup(func() { conn.Close() })
-			return &realRedis{t: t, conn: conn, reader: resp.NewReader(conn)}
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("Redis does not listen: %v", err)
-		}
-	}
-}
-
-// send queues a command. One that could block goes inside MULTI, where Redis replies as the evaluator does.
-func (r *realRedis) send(args []string) {
-	if mayBlock(args) {
-		r.send([]string{"multi"})
-		defer r.send([]string{"exec"})
-	}
-	r.unsent = resp.AppendCommand(r.unsent, byteArgs(args)...)
-}
-
-// receive returns the reply to the oldest command sent, which is args.
-func (r *realRedis) receive(args []string) []byte {
-	if !mayBlock(args) {
-		return r.read()
-	}
-	r.read() // OK
-	r.read() // QUEUED
-	return bytes.TrimPrefix(r.read(), []byte("*1\r\n"))
-}
-
-func mayBlock(args []string) bool {
-	command, err := redis.Lookup(byteArgs(args))
-	return err == nil && command.Is(redis.Blocking)
-}
-
-func (r *realRedis) read() []byte {
-	r.conn.SetDeadline(time.Now().Add(time.Minute))
-	if len(r.unsent) > 0 {
-		if _, err := r.conn.Write(r.unsent); err != nil {
-			r.t.Fatalf("writing to Redis: %v", err)
-		}
-		r.unsent = r.unsent[:0]
-	}
-	raw, err := r.reader.ReadRaw()
-	if err != nil {
-		r.t.Fatalf("reading from Redis: %v", err)
-	}
-	return slices.Clone(raw)
-}
-
-func (r *realRedis) do(args ...string) resp.Value {
-	r.send(args)
-	v, _, err := resp.Parse(r.receive(args))
-	if err != nil {
-		r.t.Fatalf("%s: %v", quoteCommand(args), err)
-	}
-	return v
 }
