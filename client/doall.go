@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/shard"
@@ -25,8 +26,22 @@ import (
 // After any other error, such as [ErrUnavailable] or [ErrOutcomeUnknown], the commands that were not sent yet fail
 // with ErrUnavailable. The client's timeout limits each request.
 func (c *Client) DoAll(ctx context.Context, p *redis.Program, reply func(raw []byte, err error)) {
+	c.DoAllWith(ctx, p, DoOptions{}, reply)
+}
+
+// DoOptions adapt [Client.DoAllWith] to a node of a Redis Cluster, which stands for only some shards.
+type DoOptions struct {
+	// Stale lets any replica answer reads of one shard, as with [Stale].
+	Stale bool
+	// Shards limits DBSIZE, KEYS, RANDOMKEY, FLUSHDB and FLUSHALL outside of atomic programs; nil: all shards.
+	Shards func(shard.ID) bool
+}
+
+// DoAllWith is [Client.DoAll] with options.
+func (c *Client) DoAllWith(ctx context.Context, p *redis.Program, o DoOptions, reply func(raw []byte, err error)) {
 	s := spareSequences.take()
 	defer spareSequences.give(s)
+	s.options = o
 	s.c, s.program, s.rest, s.countMax, s.args = c, *p, p.Commands, math.MaxInt, s.fewArgs[:0]
 	if p.Atomic {
 		reply(s.doAtomic(ctx))
@@ -44,7 +59,8 @@ func (c *Client) DoAll(ctx context.Context, p *redis.Program, reply func(raw []b
 
 // sequence is one call of DoAll.
 type sequence struct {
-	c *Client
+	c       *Client
+	options DoOptions
 	// program is the caller's, with the commands of the current request.
 	program redis.Program
 	// rest holds the commands that have no reply yet.
@@ -171,6 +187,9 @@ func (s *sequence) spansShards(m *shard.Map, c *redis.Command) bool {
 func (s *sequence) send(ctx context.Context, g group) ([]byte, error) {
 	if g.flags&redis.Write != 0 {
 		return s.c.run(ctx, g.slot, &s.program)
+	}
+	if s.options.Stale {
+		return s.c.query(ctx, g.slot, &s.program, &readOptions{level: ostrakapb.ReadLevel_READ_LEVEL_STALE})
 	}
 	return s.c.query(ctx, g.slot, &s.program, &plainRead)
 }

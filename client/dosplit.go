@@ -160,14 +160,18 @@ type spread struct {
 	run func(ctx context.Context, s *sequence, slot shard.Slot) (resp.Value, error)
 	// merge gets one reply of each shard.
 	merge func([]resp.Value) resp.Value
+	// none is the reply if DoOptions.Shards leaves no shard.
+	none resp.Value
 }
 
+var okReply = resp.Value{Kind: resp.KindStatus, Bytes: []byte("OK")}
+
 var spreads = map[string]*spread{
-	"dbsize":        {merge: sumReplies},
-	"keys":          {merge: joinReplies},
+	"dbsize":        {merge: sumReplies, none: resp.Value{Kind: resp.KindInt}},
+	"keys":          {merge: joinReplies, none: resp.Value{Kind: resp.KindArray}},
 	"randomkey":     {merge: pickReply},
-	"flushdb":       {merge: firstReply, run: flush("db")},
-	"flushall":      {merge: firstReply, run: flush("all"), allDatabases: true},
+	"flushdb":       {merge: firstReply, run: flush("db"), none: okReply},
+	"flushall":      {merge: firstReply, run: flush("all"), none: okReply, allDatabases: true},
 	"script|load":   {merge: firstReply, allDatabases: true},
 	"script|flush":  {merge: firstReply, allDatabases: true},
 	"script|exists": {merge: intersectReplies, allDatabases: true},
@@ -194,6 +198,12 @@ func (s *sequence) askAll(ctx context.Context, c *redis.Command, sp *spread) ([]
 	for moving := new(moveWait); ; {
 		rt := s.c.routes.Load()
 		slots := sp.slots(rt.m, s.program.Database)
+		if wanted := s.options.Shards; wanted != nil && c.Is(redis.Keyspace) {
+			slots = slices.DeleteFunc(slots, func(slot shard.Slot) bool { return !wanted(rt.m.ShardOf(slot)) })
+		}
+		if len(slots) == 0 {
+			return s.encode(sp.none), nil
+		}
 		replies := make([]resp.Value, len(slots))
 		errs := eachPart(len(slots), func(i int) (err error) {
 			if sp.run != nil {
@@ -231,7 +241,7 @@ func flush(scope string) func(context.Context, *sequence, shard.Slot) (resp.Valu
 			case err != nil:
 				return next, err
 			case next.IsNull():
-				return resp.Value{Kind: resp.KindStatus, Bytes: []byte("OK")}, nil
+				return okReply, nil
 			}
 			cursor = next.Bytes
 		}

@@ -98,6 +98,9 @@ func (r *request) attempted(f *failure) { r.state, r.failure = attempted, f }
 
 func (r *request) finish(err error) {
 	r.state, r.err = finished, err
+	if err != nil && r.id.maybeDone && r.id.session != nil {
+		r.id.with.unsettled.add(r.id.session, r.id.number)
+	}
 	r.id.drop()
 }
 

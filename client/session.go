@@ -22,7 +22,11 @@ import (
 // applied. Only then does the write get a new ID, at the new owner.
 
 // shardSession is the session with a shard in which writes are numbered at the moment.
-type shardSession struct{ current atomic.Pointer[session] }
+type shardSession struct {
+	current atomic.Pointer[session]
+	// unsettled is for Client.Fence.
+	unsettled unsettled
+}
 
 // newShardSession starts at a time of the shard; 0: not known yet.
 func newShardSession(born int64) *shardSession {
@@ -100,6 +104,9 @@ func (s *session) next() uint64 {
 func (s *session) end(number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if number < s.lowest { // a fence has used it again
+		return
+	}
 	s.answered[number-s.lowest] = true
 	done := 0
 	for done < len(s.answered) && s.answered[done] {
@@ -156,7 +163,7 @@ func (w *writeID) drop() {
 
 // fill puts the ID into a header that already has the attempt's number.
 func (w *writeID) fill(h *ostrakapb.Header) {
-	h.Request, h.LowestUnanswered = w.number, w.session.lowestUnanswered()
+	h.Request, h.LowestUnanswered = w.number, min(w.session.lowestUnanswered(), w.number)
 	h.SessionBorn, h.OpenSession = w.session.born, w.asks
 	h.Undone = h.Attempt > 1 && !w.maybeDone
 }
