@@ -75,6 +75,8 @@ var mayImport = map[string][]string{
 	"cmd/ostraka/internal/backup": {"client", "shard", "proto"},
 	// What Redis clients wait for comes through watches.
 	"cmd/ostraka/internal/redisevents": {"client", "shard", "proto"},
+	// The Redis ports are a client, to which a node lends its certificates and users.
+	"cmd/ostraka/internal/redisport": {"cmd/ostraka/internal/redisevents", "server", "client", "shard", "proto"},
 	// Its operator moves slots.
 	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.

@@ -42,6 +42,9 @@ func (f *FrontEnd) Listen(address string) (net.Listener, error) { return f.n.bin
 // AdvertiseCluster puts the address of the Redis Cluster port into the node's status. Call it before [Node.Run].
 func (f *FrontEnd) AdvertiseCluster(address string) { f.n.redisClusterAddress = address }
 
+// ClusterAddress returns what AdvertiseCluster has set.
+func (f *FrontEnd) ClusterAddress() string { return f.n.redisClusterAddress }
+
 // ConnectionsMax is how many connections the front end may have.
 func (f *FrontEnd) ConnectionsMax() int { return f.n.cfg.FrontEnd.ConnectionsMax }
 

@@ -27,7 +27,7 @@ const (
 )
 
 const devLong = `Runs a cluster of real processes on this machine and prints its addresses once it is ready. Node i
-listens for gRPC on base port + 10(i-1), and for HTTP on the next port.
+listens for gRPC on base port + 10(i-1), and on the next three ports for HTTP, Redis and Redis Cluster.
 
 Ctrl-C stops the nodes gracefully, and a second Ctrl-C kills them. If a node exits, or you kill it to see what
 happens, the others keep running and the command that restarts it is printed.
@@ -279,6 +279,11 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 	for _, l := range children.Lines() {
 		fmt.Fprintf(&b, "  %-4s %s   %s://%s/metrics   pid %d\n", l.ID, l.Address, scheme, l.HTTP, l.PID)
 	}
+	var plain, cluster []string
+	for _, n := range nodes {
+		plain, cluster = append(plain, n.Redis), append(cluster, n.RedisCluster)
+	}
+	fmt.Fprintf(&b, "\nRedis:         %s\nRedis Cluster: %s\n", strings.Join(plain, " "), strings.Join(cluster, " "))
 	kept := "kept there for the next start"
 	if temporary {
 		kept = "removed on exit; --data-dir keeps it"
@@ -297,14 +302,27 @@ func (a *app) printDev(f devFlags, dir string, temporary bool, nodes []dev.Node,
 	}
 	fmt.Fprintf(&b, `  %[1]s set greeting hello
   %[1]s get greeting
+  %[3]s get greeting
   %[1]s cluster status
   %[1]s bench --duration 5s
   kill -9 %[2]d   # kill a node; the others keep running
 
 Ctrl-C stops the cluster.
-`, os.Args[0], children.Lines()[len(nodes)-1].PID) // as it was called here: after make run it is not in the PATH
+`, os.Args[0], // as it was called here: after make run it is not in the PATH
+		children.Lines()[len(nodes)-1].PID, redisCLI(nodes[0], secure))
 	_, err := fmt.Fprint(a.out, b.String())
 	return err
+}
+
+// redisCLI returns the command with which redis-cli reaches a node.
+func redisCLI(n dev.Node, secure security) string {
+	_, port, _ := strings.Cut(n.Redis, ":")
+	if secure.certsDir == "" {
+		return "redis-cli -p " + port
+	}
+	files := secure.files()
+	return fmt.Sprintf("redis-cli -p %s --tls --cacert %s --cert %s --key %s", port, quoteWord(files.CA),
+		quoteWord(files.Cert), quoteWord(files.Key))
 }
 
 // watchDev reports nodes that end, until ctx does or no node is left.

@@ -27,6 +27,7 @@ Set GODEBUG=schedtrace=0 to turn that off.`
 func (a *app) serverCommand() *cobra.Command {
 	var cfg server.Config
 	var logging logFlags
+	var redis redisFlags
 	cmd := &cobra.Command{
 		Use:   "server --id ID --data-dir DIR",
 		Short: "Run a node",
@@ -34,6 +35,7 @@ func (a *app) serverCommand() *cobra.Command {
 		Example: `  ostraka server --id n1 --data-dir /var/lib/ostraka --listen 10.0.0.1:7400
   ostraka server --id n1 --data-dir /data --listen db1:7400 --bootstrap-expect 3 --peers db1:7400,db2:7400,db3:7400
   ostraka server --id n4 --data-dir /data --listen db4:7400 --join db1:7400
+  ostraka server --id n1 --data-dir /data --bootstrap-expect 1 --redis-listen 127.0.0.1:6379
   ostraka server --config /etc/ostraka.toml --max-memory 4GiB
   OSTRAKA_ID=n1 ostraka server --data-dir /data --listen 0.0.0.0:7400 --advertise node-1.example.net:7400`,
 		Args: cobra.NoArgs,
@@ -42,6 +44,7 @@ func (a *app) serverCommand() *cobra.Command {
 	serverFlags(flags, &cfg)
 	serverTLSFlags(flags, &cfg.TLS)
 	limitFlags(flags, &cfg)
+	redis.add(flags)
 	logging.add(flags, "info")
 	var all []string
 	flags.VisitAll(func(f *pflag.Flag) { all = append(all, f.Name) })
@@ -53,6 +56,9 @@ func (a *app) serverCommand() *cobra.Command {
 		}
 		if cfg.DrainTimeout < 0 {
 			return usagef("--drain-timeout must not be negative")
+		}
+		if err := redis.configure(&cfg); err != nil {
+			return err
 		}
 		switch cfg.AuditLog {
 		case "":
@@ -72,7 +78,7 @@ func (a *app) serverCommand() *cobra.Command {
 		defer notifier.Wait()
 		defer stop()
 		notifier.Go(func() { notifySystemd(ctx, node, cfg.Logger) })
-		return node.Run(ctx)
+		return redis.run(ctx, node, &cfg)
 	}
 	return cmd
 }

@@ -26,8 +26,10 @@ var ErrPort = errors.New("port")
 
 // Ports of a node, counted from its first.
 const (
-	portsPerNode = 10
-	portHTTP     = 1
+	portsPerNode     = 10
+	portHTTP         = 1
+	portRedis        = 2
+	portRedisCluster = 3
 )
 
 // NodesMax is the number of nodes that there are ports for.
@@ -38,6 +40,8 @@ type Node struct {
 	ID, DataDir string
 	// Address and HTTP are the host:port of the gRPC port and of metrics.
 	Address, HTTP string
+	// Redis and RedisCluster are those of the two Redis ports.
+	Redis, RedisCluster string
 }
 
 // Plan lays out nodes n1, n2, … with directories below dir and ports from basePort on. Errors: ErrPort.
@@ -51,7 +55,8 @@ func Plan(dir string, nodes, basePort int) ([]Node, error) {
 		id := fmt.Sprintf("n%d", i+1)
 		first := basePort + portsPerNode*i
 		plan[i] = Node{ID: id, DataDir: filepath.Join(dir, id), Address: loopback(first),
-			HTTP: loopback(first + portHTTP)}
+			HTTP: loopback(first + portHTTP), Redis: loopback(first + portRedis),
+			RedisCluster: loopback(first + portRedisCluster)}
 	}
 	return plan, nil
 }
@@ -70,7 +75,7 @@ func Endpoints(nodes []Node) []string {
 // checkPorts finds a taken port before any process is started: the reason is then told once, and by name.
 func checkPorts(nodes []Node) error {
 	for _, n := range nodes {
-		for _, address := range []string{n.Address, n.HTTP} {
+		for _, address := range []string{n.Address, n.HTTP, n.Redis, n.RedisCluster} {
 			l, err := net.Listen("tcp", address)
 			if err != nil {
 				return fmt.Errorf("%w: %s is needed by node %s: %w", ErrPort, address, n.ID, err)
@@ -123,6 +128,9 @@ type NodeLine struct {
 	HTTP    string `json:"http"`
 	DataDir string `json:"data_dir"`
 	PID     int    `json:"pid"`
+
+	Redis        string `json:"redis"`
+	RedisCluster string `json:"redis_cluster"`
 }
 
 // Start starts a process for each node. Errors: ErrPort, or those of starting; nothing runs then.
@@ -165,7 +173,7 @@ func (c *Children) Start(nodes []Node) error {
 // Command is the command line of a node.
 func (c *Children) Command(n Node) []string {
 	line := []string{c.Executable, "server", "--id", n.ID, "--data-dir", n.DataDir, "--listen",
-		n.Address, "--http-listen", n.HTTP}
+		n.Address, "--http-listen", n.HTTP, "--redis-listen", n.Redis, "--redis-cluster-listen", n.RedisCluster}
 	if others := c.others(n); others != "" {
 		line = append(line, "--peers", others)
 	}
@@ -192,7 +200,7 @@ func (c *Children) start(n Node) error {
 	c.mu.Lock()
 	c.running[n.ID] = cmd
 	c.started = append(c.started, NodeLine{ID: n.ID, Address: n.Address, HTTP: n.HTTP, DataDir: n.DataDir,
-		PID: cmd.Process.Pid})
+		PID: cmd.Process.Pid, Redis: n.Redis, RedisCluster: n.RedisCluster})
 	c.mu.Unlock()
 	c.waiting.Go(func() {
 		cmd.Wait() // how it ended is in ProcessState

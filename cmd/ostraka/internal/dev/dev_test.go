@@ -195,7 +195,8 @@ func TestPlan(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Node{ID: "n3", DataDir: "/data/n3", Address: "127.0.0.1:7420", HTTP: "127.0.0.1:7421"}
+	want := Node{ID: "n3", DataDir: "/data/n3", Address: "127.0.0.1:7420", HTTP: "127.0.0.1:7421",
+		Redis: "127.0.0.1:7422", RedisCluster: "127.0.0.1:7423"}
 	if plan[2] != want {
 		t.Errorf("got %+v, want %+v", plan[2], want)
 	}

@@ -1,0 +1,143 @@
+package redisport
+
+import (
+	"errors"
+
+	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+)
+
+// batchBytesMax is the size at which a batch is sent, even if more commands have arrived.
+const batchBytesMax = 64 << 10
+
+// A batch is consecutive data commands that have not been sent yet.
+type batch struct {
+	program  redis.Program
+	commands []batched
+	// answered counts the commands that have their reply.
+	answered      int
+	writes, stale bool
+	// outage is why a command was not served. Those that arrived with it are refused too: a client that retries the
+	// first would otherwise repeat them, or see them done out of order.
+	outage error
+	// onReply is conn.onReply, bound in advance to save an allocation.
+	onReply func(raw []byte, err error)
+}
+
+type batched struct {
+	cmd *redis.Command
+	// offset is where it begins in the program.
+	offset int
+	silent bool
+}
+
+func (c *conn) addToBatch(cmd *redis.Command, args [][]byte, stale bool) {
+	b := &c.batch
+	if stale != b.stale || len(b.program.Commands) >= batchBytesMax {
+		c.runBatch()
+	}
+	b.commands = append(b.commands, batched{cmd, len(b.program.Commands), c.replies.silent()})
+	b.program.Commands = resp.AppendCommand(b.program.Commands, args...)
+	b.stale, b.writes = stale, b.writes || cmd.Is(redis.Write)
+}
+
+// runBatch sends the batch, and appends its replies.
+func (c *conn) runBatch() {
+	b := &c.batch
+	if len(b.commands) == 0 {
+		return
+	}
+	b.program.Database, b.program.Protocol = c.db, c.protocol
+	if cluster, err := c.connect(b.writes); err != nil {
+		for range b.commands {
+			c.onReply(nil, err)
+		}
+	} else {
+		cluster.DoAllWith(c.ctx, &b.program, client.DoOptions{Stale: b.stale, Shards: c.shards}, b.onReply)
+	}
+	b.program.Commands, b.commands, b.answered, b.writes = reuse(b.program.Commands), b.commands[:0], 0, false
+}
+
+func (c *conn) onReply(raw []byte, err error) {
+	b := &c.batch
+	command, start := b.commands[b.answered], len(c.out.Buf)
+	b.answered++
+	if err != nil {
+		c.out.Error(c.errorText(c.noteFailure(err)))
+	} else {
+		c.out.Buf = append(c.out.Buf, raw...)
+	}
+	if took, slow := c.count(command.cmd, c.out.Buf[start:]); slow {
+		args, _, _ := resp.CutCommand(b.program.Commands[command.offset:], nil) // it was encoded here
+		c.logSlow(args, took)
+	}
+	if command.silent {
+		c.out.Buf = c.out.Buf[:start]
+	}
+	c.flushIfLarge()
+}
+
+// connect returns the connection's client. Before a write, it makes sure that no earlier one can overtake it.
+func (c *conn) connect(write bool) (_ *client.Client, err error) {
+	if c.batch.outage != nil {
+		return nil, c.batch.outage
+	}
+	if c.client == nil {
+		if c.client, c.release, err = c.server.acquire(c.ctx, c.principal); err != nil {
+			return nil, err
+		}
+	}
+	if write && c.unsettled {
+		if err := c.client.Fence(c.ctx); err != nil {
+			return nil, err
+		}
+		c.unsettled = false
+	}
+	return c.client, nil
+}
+
+func (c *conn) dropClient() {
+	if c.client != nil {
+		c.release()
+		c.client, c.release = nil, nil
+	}
+}
+
+// noteFailure remembers what an error of the connection's client means for later commands, and returns it.
+func (c *conn) noteFailure(err error) error {
+	switch {
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		c.unsettled, c.batch.outage = true, errAfterUnknown
+	case isOutage(err):
+		c.batch.outage = err
+	}
+	return err
+}
+
+// do runs a program for a handler, outside of the batch. It stops calling reply at the first error, and returns it.
+func (c *conn) do(p *redis.Program, reply func(raw []byte) error) error {
+	cluster, failed := c.connect(p.Flags()&redis.Write != 0)
+	if failed != nil {
+		return c.noteFailure(failed)
+	}
+	cluster.DoAll(c.ctx, p, func(raw []byte, err error) {
+		switch {
+		case failed != nil:
+		case err != nil:
+			failed = c.noteFailure(err)
+		default:
+			failed = reply(raw)
+		}
+	})
+	return failed
+}
+
+// intOf decodes an integer reply.
+func intOf(raw []byte) (int64, error) {
+	v, _, err := resp.Parse(raw)
+	if err != nil {
+		return 0, err
+	}
+	return v.Int, v.Err()
+}
