@@ -1,0 +1,208 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/migrate"
+	"github.com/ostraka-db/ostraka/proto/rdb"
+)
+
+const (
+	redisPasswordVariable = "OSTRAKA_SOURCE_PASSWORD"
+	formatRDB             = "rdb"
+
+	// How often the status is shown on a terminal, and anywhere else.
+	redisStatusEvery = 200 * time.Millisecond
+	redisLogEvery    = 2 * time.Second
+)
+
+// isRedis reports whether the input of an import is a running Redis or a snapshot of one.
+func (f *importFlags) isRedis(name string) bool {
+	if migrate.IsURL(name) || f.format != "" {
+		return migrate.IsURL(name) || strings.EqualFold(f.format, formatRDB)
+	}
+	if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() {
+		if file, err := os.Open(name); err == nil {
+			defer file.Close()
+			header, _ := io.ReadAll(io.LimitReader(file, 16))
+			if rdb.IsFile(header) && (slices.Contains(header, 0xfa) || slices.Contains(header, 0xfe)) { // not text
+				return true
+			}
+		}
+	}
+	return strings.HasSuffix(strings.ToLower(name), "."+formatRDB)
+}
+
+// redisImport is an import from Redis.
+type redisImport struct {
+	a     *app
+	flags *importFlags
+	name  string
+	// source is the zero value for a file, and size is 0 unless that is a regular one.
+	source migrate.Source
+	size   int64
+
+	// stderr guards line, and orders the messages of the importer's goroutines.
+	stderr sync.Mutex
+	line   statusLine
+}
+
+func (a *app) importRedis(set *pflag.FlagSet, f *importFlags, name string) (_ call, err error) {
+	run := &redisImport{a: a, flags: f, name: name, line: statusLine{out: a.err}}
+	for _, flag := range recordFlags {
+		if set.Changed(flag) {
+			return nil, usagef("--%s does not apply to an import from Redis", flag)
+		}
+	}
+	if migrate.IsURL(name) {
+		if run.source, err = migrate.ParseURL(name); err != nil {
+			return nil, usagef("%v", err)
+		}
+		password, _ := a.lookupEnv(redisPasswordVariable)
+		run.source.Password = cmp.Or(run.source.Password, password)
+	}
+	return run.do, f.check()
+}
+
+// recordFlags are the flags of import that are about files of records.
+var recordFlags = []string{"encoding", "delimiter", "tsv-dialect", "no-header", "skip-lines", "trim-space", "key-column",
+	"value-column", "ttl-column", "ttl-unit", "ignore-column", "ttl", "line-bytes-max", "on-error", "batch",
+	"concurrency", "resume", "state"}
+
+func (run *redisImport) do(ctx context.Context, kv keyValue) error {
+	target, ok := kv.(migrate.Target)
+	if !ok {
+		return errors.New("this connection can't run Redis commands")
+	}
+	im := migrate.New(target, migrate.Options{RetryFor: run.flags.retryFor, Say: run.say})
+	work := func() error { return im.Live(ctx, run.source, run.flags.follow) }
+	if !migrate.IsURL(run.name) {
+		input, err := run.open()
+		if err != nil {
+			return err
+		}
+		defer input.Close()
+		defer context.AfterFunc(ctx, func() { input.Close() })() // a read may wait for input that never comes
+		work = func() error {
+			if err := im.File(ctx, input); err != nil {
+				return fmt.Errorf("%s: %w", run.name, cmp.Or(ctx.Err(), err))
+			}
+			return nil
+		}
+	}
+	began := time.Now()
+	err := run.showStatusDuring(im, work)
+	return run.conclude(im.Status(), time.Since(began), err)
+}
+
+// open checks a regular file before anything of it is imported.
+func (run *redisImport) open() (*importInput, error) {
+	input, err := run.a.openInput(run.name)
+	if err != nil || input.size < 0 {
+		return input, err
+	}
+	run.size = input.size
+	err = migrate.Check(input)
+	if input.Close(); err != nil {
+		return nil, hintedError{fmt.Errorf("%s: %w", run.name, err), "nothing was imported"}
+	}
+	return run.a.openInput(run.name)
+}
+
+func (run *redisImport) showStatusDuring(im *migrate.Importer, work func() error) error {
+	done := make(chan error)
+	go func() { done <- work() }()
+	every := redisLogEvery
+	if run.a.progress {
+		every = redisStatusEvery
+	}
+	for ticks := time.Tick(every); ; {
+		select {
+		case err := <-done:
+			run.line.show("")
+			return err
+		case <-ticks:
+		}
+		if text := run.describe(im.Status()); run.a.progress {
+			run.stderr.Lock()
+			run.line.show(text)
+			run.stderr.Unlock()
+		} else {
+			run.say(text)
+		}
+	}
+}
+
+func (run *redisImport) describe(s migrate.Status) string {
+	switch {
+	case s.Following:
+		return fmt.Sprintf("following: %d commands applied, %s", s.Commands, describeLag(s))
+	case run.size > 0:
+		return fmt.Sprintf("copying: %d keys, %d%%", s.Keys, 100*s.Bytes/run.size)
+	}
+	return fmt.Sprintf("copying: %d keys, %d MiB read", s.Keys, s.Bytes>>20)
+}
+
+func describeLag(s migrate.Status) string {
+	if !s.LagKnown {
+		return "lag unknown"
+	}
+	return fmt.Sprintf("lag %d bytes, %.1f s", s.LagBytes, s.LagSeconds)
+}
+
+// conclude prints the summary, also of an import that failed midway.
+func (run *redisImport) conclude(s migrate.Status, took time.Duration, err error) error {
+	switch {
+	case err != nil && s.Bytes == 0:
+	case run.flags.json:
+		err = cmp.Or(err, run.a.printJSON(struct {
+			migrate.Status
+			Seconds float64 `json:"seconds"`
+		}{s, took.Seconds()}))
+	default:
+		run.a.say("imported %d keys in %s, %d had expired, skipped %d", s.Keys, took.Round(time.Millisecond), s.Expired,
+			s.Skipped)
+		if s.Following {
+			run.a.say("applied %d commands, split %d transactions over shards; %s", s.Commands, s.Split, describeLag(s))
+		}
+	}
+	if err == nil && s.Skipped > 0 {
+		return hintedError{fmt.Errorf("the import is incomplete: skipped %d", s.Skipped),
+			"all else was imported; docs/redis-migration.md says what to do about what is named above"}
+	}
+	return explainRedis(err)
+}
+
+func explainRedis(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, migrate.ErrNoReplication):
+		return hintedError{err, "allow PSYNC and REPLCONF for this user, or stop the writers and import without --follow"}
+	case errors.Is(err, migrate.ErrBehind):
+		return hintedError{err, "raise repl-backlog-size and client-output-buffer-limit, empty the target, and start over"}
+	case errors.Is(err, migrate.ErrCannotApply):
+		return hintedError{err, "the copy is now out of date: see \"When following stops\" in docs/redis-migration.md"}
+	case strings.Contains(err.Error(), "NOAUTH"), strings.Contains(err.Error(), "WRONGPASS"):
+		return hintedError{err, "put the password of the Redis into " + redisPasswordVariable + ", and its user into the URL"}
+	}
+	return hintedError{err, "the import is safe to repeat"}
+}
+
+func (run *redisImport) say(message string) {
+	run.stderr.Lock()
+	defer run.stderr.Unlock()
+	run.line.show("")
+	run.a.say("%s", message)
+}
