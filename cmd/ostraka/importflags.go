@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/migrate"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
 )
 
@@ -29,13 +30,20 @@ occurs twice, the last record wins. Failed writes are retried for --retry-for, i
 so nothing else should write the same keys meanwhile.
 
 An interrupted import continues with --resume. Its position is kept in FILE.import-state, or in the file that --state
-names, which is required for stdin.`
+names, which is required for stdin.
+
+FILE may also be a snapshot of Redis or Valkey (dump.rdb), or the URL of a running server or Redis Cluster:
+redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// for TLS, with the password in OSTRAKA_SOURCE_PASSWORD. Keys keep
+their types, TTLs and databases. Those that can't be imported are named, and make the exit code 1. With --follow, the
+server's writes are then applied until an interrupt. See docs/redis-migration.md.`
 
 const importExample = `  ostraka import users.jsonl
   ostraka import users.csv.gz --key-column email --value-column name
   ostraka import sessions.csv --ttl-column expires_in --ttl-unit s
   ostraka import pairs.txt --no-header --delimiter ';' --encoding latin1
-  etcdctl get --prefix /app/ -w json | ostraka import -`
+  etcdctl get --prefix /app/ -w json | ostraka import -
+  ostraka import dump.rdb
+  ostraka import redis://10.0.0.5:6379 --follow`
 
 // Bounds on what is in flight.
 const (
@@ -51,7 +59,7 @@ type importFlags struct {
 	onError            string
 	batch, concurrency int
 	ttl, retryFor      time.Duration
-	resume             bool
+	resume, follow     bool
 	state              string
 	json               bool
 }
@@ -60,13 +68,13 @@ func (a *app) importCommand() *cobra.Command {
 	var f importFlags
 	cmd := &cobra.Command{
 		Use:     "import FILE",
-		Short:   "Load keys from a CSV, TSV or JSON file",
+		Short:   "Load keys from a CSV, TSV or JSON file, or from Redis",
 		Long:    importLong,
 		Example: importExample,
 		Args:    cobra.ExactArgs(1),
 	}
 	flags, o := cmd.Flags(), &f.read
-	flags.StringVar(&f.format, "format", "", "csv, tsv, jsonl, json or json-object (default: detected)")
+	flags.StringVar(&f.format, "format", "", "csv, tsv, jsonl, json, json-object or rdb (default: detected)")
 	flags.StringVar(&o.Encoding, "encoding", "", "character `encoding`, such as windows-1252; bytes: no conversion")
 	flags.StringVar(&f.delimiter, "delimiter", "", "`character` between the columns of a CSV file (default: detected)")
 	flags.StringVar(&f.dialect, "tsv-dialect", "", "meaning of backslashes and quotes in TSV: escaped, quoted or raw")
@@ -86,8 +94,15 @@ func (a *app) importCommand() *cobra.Command {
 	flags.DurationVar(&f.retryFor, "retry-for", time.Minute, "give up when no write is acknowledged for this long")
 	flags.BoolVar(&f.resume, "resume", false, "continue an interrupted import")
 	flags.StringVar(&f.state, "state", "", "`file` that keeps the position for --resume")
+	flags.BoolVar(&f.follow, "follow", false, "after copying a running Redis, apply its writes until interrupted")
 	addJSON(cmd, &f.json)
 	return a.longCommand(cmd, func(args []string) (call, error) {
+		if f.follow && !migrate.IsURL(args[0]) {
+			return nil, usagef("--follow needs a redis:// or rediss:// URL")
+		}
+		if f.isRedis(args[0]) {
+			return a.importRedis(flags, &f, args[0])
+		}
 		o, err := f.readOptions(args[0])
 		return func(ctx context.Context, kv keyValue) error {
 			run := &importRun{a: a, flags: &f, name: args[0], options: o}
