@@ -18,7 +18,7 @@ const module = "github.com/ostraka-db/ostraka/"
 // mayImport says what each folder's code may import of this module. A folder may import from its own top-level folder
 // too, unless it is an internal package with a row of its own. Tests may import more.
 var mayImport = map[string][]string{
-	"cmd":     {"server", "client", "bench", "raftfsm/wal", "proto/certs"},
+	"cmd":     {"server", "client", "bench", "raftfsm/wal", "proto/certs", "proto/rdb"},
 	"bench":   {"client", "proto/certs"},
 	"server":  {"raftfsm", "store", "shard", "proto"},
 	"raftfsm": {"store", "shard", "proto"},
@@ -77,6 +77,8 @@ var mayImport = map[string][]string{
 	"cmd/ostraka/internal/redisevents": {"client", "shard", "proto"},
 	// The Redis ports are a client, to which a node lends its certificates and users.
 	"cmd/ostraka/internal/redisport": {"cmd/ostraka/internal/redisevents", "server", "client", "shard", "proto"},
+	// An import from Redis is a client of both.
+	"cmd/ostraka/internal/migrate": {"client", "shard", "proto/rdb", "proto/redis", "proto/resp"},
 	// Its operator moves slots.
 	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.

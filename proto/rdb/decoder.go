@@ -21,8 +21,10 @@ func updateChecksum(sum uint64, b []byte) uint64 { return ^crc64.Update(^sum, jo
 
 // decoder reads the format's numbers and strings. After an error it returns zeros, so only loops need to check.
 type decoder struct {
-	in             *bufio.Reader
-	stringBytesMax int
+	in     *bufio.Reader
+	limits Limits
+	// expanded is the size of all compressed strings so far.
+	expanded int64
 
 	// window is in's buffer, of which [0, used) has been read. The checksum takes it in one piece, which is faster.
 	window   []byte
@@ -181,12 +183,17 @@ func (d *decoder) appendString(dst []byte) []byte {
 	}
 	stored, size := d.stringSizes(first)
 	switch {
-	case max(stored, size) > uint64(d.stringBytesMax):
-		d.refuse("a string of %d bytes (the limit is %d)", size, d.stringBytesMax)
+	case max(stored, size) > uint64(d.limits.StringBytesMax):
+		d.refuse("a string of %d bytes (the limit is %d)", size, d.limits.StringBytesMax)
 		d.skip(stored)
 		return dst
 	case first != stringLZF:
 		return d.appendBytes(dst, size)
+	}
+	if d.expanded += int64(size); d.limits.ExpandedBytesMax > 0 && d.expanded > d.limits.ExpandedBytesMax {
+		d.refuse("more than %d bytes of compressed strings", d.limits.ExpandedBytesMax)
+		d.skip(stored)
+		return dst
 	}
 	d.compressed = d.appendBytes(d.compressed[:0], stored)
 	dst, ok := appendExpanded(dst, d.compressed, int(size))

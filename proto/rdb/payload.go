@@ -23,8 +23,8 @@ func IsPayload(b []byte) bool {
 
 // ReadPayload reads a DUMP payload as Reader.Commands reads a value. The checksum is compared last. After an error, an
 // unknown part of the payload has been consumed.
-func ReadPayload(in *bufio.Reader, stringBytesMax int, name []byte, emit Emit) error {
-	d := &decoder{in: in, stringBytesMax: stringBytesMax}
+func ReadPayload(in *bufio.Reader, limits Limits, name []byte, emit Emit) error {
+	d := &decoder{in: in, limits: limits}
 	id := d.byte()
 	// Only the trailer tells which server wrote the payload. So far, no type that is read here has two meanings.
 	if typ := cmp.Or(valueTypes[id], valkeyTypes[id]); typ != nil {

@@ -36,6 +36,17 @@ func (e *UnsupportedError) Error() string { return e.What + " is not supported" 
 // Emit receives a command. The arguments are valid until it returns. An error ends the reading for good.
 type Emit func(args [][]byte) error
 
+// Limits bound the cost of reading. A value that exceeds one is unsupported.
+type Limits struct {
+	// StringBytesMax bounds each string, and each node of packed elements. Reading takes a few times that much memory.
+	StringBytesMax int
+	// ExpandedBytesMax bounds the sum of the compressed strings' sizes; 0: no limit.
+	ExpandedBytesMax int64
+}
+
+// ExpansionMax is the most that compression can achieve: 264 bytes from 3.
+const ExpansionMax = 88
+
 const (
 	opSlotInfo     = 244
 	opFunction     = 245
@@ -92,12 +103,11 @@ func parseHeader(header string) (version int, valkey, ok bool) {
 	return int(n), valkey, (ok || valkey) && err == nil && len(header) == headerBytes
 }
 
-// NewReader reads a file's header. A key that has a string or a packed node of more than stringBytesMax is unsupported;
-// the reader needs a few times that much memory at most. It consumes nothing of in beyond the file's end.
+// NewReader reads a file's header. The Reader consumes nothing of in beyond the file's end.
 //
 // Later versions of the format have only ever added types, so a file is refused for its records, not for its version.
-func NewReader(in *bufio.Reader, stringBytesMax int) (*Reader, error) {
-	r := &Reader{d: decoder{in: in, stringBytesMax: stringBytesMax}}
+func NewReader(in *bufio.Reader, limits Limits) (*Reader, error) {
+	r := &Reader{d: decoder{in: in, limits: limits}}
 	r.header = string(r.d.fixed(headerBytes))
 	var ok bool
 	if r.version, r.valkey, ok = parseHeader(r.header); !ok {

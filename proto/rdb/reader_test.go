@@ -15,7 +15,7 @@ import (
 	"github.com/ostraka-db/ostraka/proto/rdb/rdbtest"
 )
 
-const testStringBytesMax = 1 << 20
+var testLimits = Limits{StringBytesMax: 1 << 20}
 
 func discard([][]byte) error { return nil }
 
@@ -31,7 +31,7 @@ func sendTo(s *rdbtest.Server) Emit {
 
 // replay emits a file as commands, and returns what is unsupported.
 func replay(file io.Reader, emit Emit) (unsupported []string, err error) {
-	r, err := NewReader(bufio.NewReader(file), testStringBytesMax)
+	r, err := NewReader(bufio.NewReader(file), testLimits)
 	for err == nil {
 		var key Key
 		if key, err = r.Next(); err == nil {
@@ -87,7 +87,7 @@ func TestPayloadsOfRealServers(t *testing.T) {
 		for _, key := range source.Do("KEYS", "*").Elements {
 			source.Do("PERSIST", string(key.Bytes))
 			payload := source.Do("DUMP", string(key.Bytes)).Bytes
-			err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testStringBytesMax, key.Bytes, sendTo(target))
+			err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testLimits, key.Bytes, sendTo(target))
 			if err != nil || !IsPayload(payload) {
 				t.Fatalf("%s: %v", key, err)
 			}
@@ -97,7 +97,7 @@ func TestPayloadsOfRealServers(t *testing.T) {
 }
 
 func TestUnsupportedIsNamedAndSkipped(t *testing.T) {
-	large := strings.Repeat("x", testStringBytesMax+1)
+	large := strings.Repeat("x", testLimits.StringBytesMax+1)
 	rdbtest.Each(t, func(t *testing.T, kind string) {
 		source, target := rdbtest.Start(t, kind), rdbtest.Start(t, rdbtest.Redis7)
 		source.Do("HSET", "small", "f", "v", "g", "w")
@@ -160,7 +160,7 @@ func TestRedisRestoresOurPayloads(t *testing.T) {
 	for i, payload := range samplePayloads() {
 		key := strconv.Itoa(i)
 		restored.Do("RESTORE", key, "0", string(payload))
-		if err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), 1000, []byte(key), sendTo(rebuilt)); err != nil {
+		if err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testLimits, []byte(key), sendTo(rebuilt)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -195,7 +195,7 @@ func TestGigabyteKeyTakesLittleMemory(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	elements := 0
-	r, _ := NewReader(bufio.NewReaderSize(io.MultiReader(parts...), 1<<20), testStringBytesMax)
+	r, _ := NewReader(bufio.NewReaderSize(io.MultiReader(parts...), 1<<20), testLimits)
 	key, _ := r.Next()
 	err := r.Commands(key.Name, func(args [][]byte) error { elements += len(args) - 2; return nil })
 	runtime.ReadMemStats(&after)
@@ -243,7 +243,7 @@ func FuzzPayload(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		IsPayload(payload)
-		ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testStringBytesMax, nil, func(args [][]byte) error {
+		ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testLimits, nil, func(args [][]byte) error {
 			if name := string(args[0]); len(args) < 3 || (name == "HSET" || name == "ZADD") && len(args)%2 != 0 {
 				t.Fatalf("emitted %q", args)
 			}

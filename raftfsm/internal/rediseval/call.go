@@ -137,6 +137,9 @@ func (c *call) typed(name []byte, typ store.Type) (*key, error) {
 
 // notify records a keyspace event, such as "lpush" of class 'l'.
 func (c *call) notify(class byte, event string, k *key) {
+	if c.quiet {
+		return
+	}
 	c.scratch = shard.AppendEventKey(c.scratch[:0], k.slot, k.db, k.name)
 	n := len(c.scratch)
 	c.scratch = append(append(c.scratch, class), event...)

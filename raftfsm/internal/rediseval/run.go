@@ -99,6 +99,8 @@ type transaction struct {
 	rand *rand.Rand
 	// spansSlots means that it depends on keys of several slots being in one shard.
 	spansSlots bool
+	// quiet drops keyspace events.
+	quiet bool
 }
 
 var runs = sync.Pool{New: func() any { return new(run) }}

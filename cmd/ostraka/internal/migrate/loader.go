@@ -41,7 +41,7 @@ func (im *Importer) load(ctx context.Context, read func(*loader) error) error {
 
 // loadSnapshot imports one database of a snapshot, or all, and returns the one that its replication stream begins in.
 func (im *Importer) loadSnapshot(ctx context.Context, in *bufio.Reader, only int) (streamDatabase int, err error) {
-	r, err := rdb.NewReader(in, stringBytesMax)
+	r, err := rdb.NewReader(in, limits)
 	if err != nil {
 		return 0, err
 	}

@@ -36,6 +36,8 @@ const (
 	requestsMax    = 256
 )
 
+var limits = rdb.Limits{StringBytesMax: stringBytesMax}
+
 // Target is the cluster: a *client.Client.
 type Target interface {
 	DoAll(ctx context.Context, p *redis.Program, reply func(raw []byte, err error))
@@ -119,7 +121,7 @@ func keyError(db int, name []byte, err error) error {
 // Check reads a snapshot file to its end. Its checksum comes last, so this is how a damaged file changes nothing.
 func Check(file io.Reader) error {
 	in := bufio.NewReaderSize(file, bufferBytes)
-	r, err := rdb.NewReader(in, stringBytesMax)
+	r, err := rdb.NewReader(in, limits)
 	for err == nil || isUnsupported(err) {
 		_, err = r.Next()
 	}

@@ -106,7 +106,7 @@ func (s *scanner) copyKey(key rdb.Key, asked int64) error {
 	s.payload.Reset(reply)
 	if ttl != noKey { // otherwise it was created during the scan, and its TTL is unknown
 		err = s.put(key, func(name []byte, emit rdb.Emit) error {
-			return rdb.ReadPayload(s.payload, stringBytesMax, name, emit)
+			return rdb.ReadPayload(s.payload, limits, name, emit)
 		})
 	}
 	if err == nil {
