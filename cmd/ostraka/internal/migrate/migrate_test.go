@@ -251,9 +251,8 @@ func TestFollow(t *testing.T) {
 		if err, s := stop(), f.Status(); err != nil || s.Split != 2 || s.Skipped != 0 || !f.hasSaid("reconnecting") {
 			t.Errorf("%v, %+v, %q", err, s, f.said)
 		}
-		if kind == rdbtest.Redis6 { // it has no count of the entries that a group has read
-			source.Do("XGROUP", "DESTROY", "jobs", "g")
-			f.in(0)("XGROUP", "DESTROY", "jobs", "g")
+		if kind == rdbtest.Redis6 || kind == rdbtest.Redis7 { // they don't replicate how many entries a group has read
+			f.in(0)("XGROUP", "SETID", "jobs", "g", "$", "ENTRIESREAD", "2")
 		}
 		f.same(source, 0, 2)
 	})
