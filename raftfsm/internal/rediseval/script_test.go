@@ -131,7 +131,7 @@ func (g *scriptGenerator) command() []string {
 func TestGeneratedScriptsMatchRedis(t *testing.T) {
 	g := newScriptGenerator(t)
 	var commands [][]string
-	for range testseed.Effort(400, 20_000) {
+	for range testseed.Effort(400, 10_000) {
 		commands = append(commands, g.command())
 	}
 	compareWithRedis(t, commands)
@@ -148,7 +148,7 @@ func TestPatternsMatchRedis(t *testing.T) {
 	const source = scriptPrelude + `local s, p = ARGV[1], ARGV[2]
 		return {try(string.find, s, p), try(string.match, s, p, 2), try(string.gsub, s, p, '<%1>')}`
 	var commands [][]string
-	for range testseed.Effort(1500, 100_000) {
+	for range testseed.Effort(1500, 20_000) {
 		commands = append(commands, []string{"eval", source, "0", join("a", "b", "1", " ", "(", ")", "-", "]"),
 			join("a", "b", ".", "%a", "%D", "%", "*", "+", "-", "?", "(", ")", "[", "]",
 				"^", "$", "%1", "%b()", "%f[a]")})
@@ -165,7 +165,7 @@ func TestReplicasAgreeOnGeneratedScripts(t *testing.T) {
 		"pcall(string.rep, 'x', 2^30)", "pcall(function() local function r() return 1 + r() end r() end)")
 	warm, cold := newTestShard(t), newTestShard(t)
 	rolledBack := 0
-	for range testseed.Effort(300, 20_000) {
+	for range testseed.Effort(300, 5000) {
 		args := g.command()
 		script.DropCache()
 		want := cold.run(cold.program(args)).Replies

@@ -13,7 +13,7 @@ import (
 //
 //	t[k] = a .. b        (set)(t, k, (concat)(a, b))
 //	{1, x = 2}           (table)("vk", 1, "x", 2)
-//	a < b                (weigh)(a) < b
+//	a < b                a < (weigh)(b)
 //
 // It also avoids the forms that gopher-lua 1.1.2 compiles wrongly, each noted where it is handled, and replaces line
 // numbers by indexes of sites.
@@ -237,7 +237,7 @@ func (r *rewriter) expression(expression ast.Expr) ast.Expr {
 		e.SetLine(r.site(line))
 		// A comparison reads no more than its shorter operand.
 		if e.Lhs, e.Rhs = r.expression(e.Lhs), r.expression(e.Rhs); !isLight(e.Lhs) && !isLight(e.Rhs) {
-			e.Lhs = operator("(weigh)", 0, e.Lhs)
+			e.Rhs = operator("(weigh)", 0, e.Rhs)
 		}
 	case *ast.ArithmeticOpExpr:
 		e.SetLine(r.site(line, e.Lhs, e.Rhs))

@@ -135,6 +135,7 @@ local m = {__eq = function() return 1 end, __lt = function(a, b) return a[1] < b
 local log = {} local o = setmetatable({}, {__index = setmetatable({a = 1}, {__index = function(_, k) return k end}), __newindex = log, __metatable = 'no'}) o.z = 5 return show(o.a, o.b, log, rawget(o, 'z'), getmetatable(o), pcall(setmetatable, o, {}))
 return show(loadstring('return ...')(4), pcall(loadstring('error("x")')), getmetatable('').__index == string)
 local n = 0 for _ in ipairs{1, 2} do while 1 do break end n = n + 1 end repeat while nil do end n = n + 1 until n > 4 return n
+local a = 0 return a == (function() a = 1 return 1 end)()
 -- Numbers
 return show(1e15, 1e14, 123456789012345678, 0.1, 1/3, 1e-5, 2^53, 1/0, -1/0, 1e100, 010, 0x10, 1e308 * 10, .5, 3 .. '')
 return show('010' + 0, '0x10' * 1, ' 1e3 ' - 0, -'2', '2' ^ '3', 5 % -3, -5 % 3, 5.5 % 2, 2^0.5, 10^15, 10^-3, (-2)^3, 0^0)
