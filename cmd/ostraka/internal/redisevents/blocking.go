@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/proto/redis"
@@ -50,32 +51,36 @@ type waiter struct {
 	feeds []*feed
 	// wake holds a token when the waiter has something to do.
 	wake chan struct{}
-	// writing is set while the connection writes to its client, which may take for ever. Others pass it meanwhile.
-	writing bool
+	// away is set while the connection sends its earlier replies, which may take long. Others pass it meanwhile.
+	away bool
 	// ended is why the waiter must give up.
 	ended error
 }
 
-// Block runs a command for which Blocks is true, and returns its reply.
-//
-// idle is called before the command first waits, and again whenever there are pushes. It should send what the
-// connection has queued, and see to it that ctx ends when the client hangs up. Nothing is popped after that.
-func (c *Conn) Block(ctx context.Context, cmd *redis.Command, args [][]byte, idle func()) ([]byte, error) {
+// Block runs a command for which Blocks is true, and returns its reply. If the client hangs up, nothing is popped from
+// then on, and the error is context.Canceled.
+func (c *Conn) Block(cmd *redis.Command, args [][]byte) ([]byte, error) {
+	args, _, _ = resp.CutCommand(resp.AppendCommand(nil, args...), nil) // the connection reads on while it waits
 	command, _ := parseBlocked(cmd, args)
-	if command.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, command.timeout, errTimedOut)
-		defer cancel()
-	}
+	began := time.Now()
 	if err := command.resolveIDs(c.hub.ctx, c.session); err != nil {
 		return nil, err
 	}
 	w := c.hub.blocking.join(c, command)
 	defer w.leave()
 	reply, err := w.try(false)
-	if reply == nil && err == nil {
-		reply, err = w.wait(ctx, idle)
+	if reply != nil || err != nil {
+		return reply, err
 	}
+	w.setAway(true)
+	c.peer.WhileBlocked(func(ctx context.Context) {
+		if w.setAway(false); w.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithDeadlineCause(ctx, began.Add(w.timeout), errTimedOut)
+			defer cancel()
+		}
+		reply, err = w.wait(ctx)
+	})
 	if err == errTimedOut {
 		out := resp.Writer{Protocol: c.session.Protocol}
 		out.NullArray()
@@ -162,8 +167,7 @@ func (w *waiter) try(woken bool) ([]byte, error) {
 }
 
 // wait makes an attempt at each of the waiter's turns, until one has a result.
-func (w *waiter) wait(ctx context.Context, idle func()) ([]byte, error) {
-	w.write(idle)
+func (w *waiter) wait(ctx context.Context) ([]byte, error) {
 	if err := w.watch(ctx); ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	} else if err != nil {
@@ -179,11 +183,11 @@ func (w *waiter) wait(ctx context.Context, idle func()) ([]byte, error) {
 		case ended != nil:
 			return nil, ended
 		case turn:
+			w.conn.peer.HoldPushes(true)
 			if reply, err := w.try(true); reply != nil || err != nil {
 				return reply, err
 			}
-		case w.conn.pushed.Load():
-			w.write(idle)
+			w.conn.peer.HoldPushes(false)
 		default:
 			select {
 			case <-w.wake:
@@ -193,16 +197,11 @@ func (w *waiter) wait(ctx context.Context, idle func()) ([]byte, error) {
 	}
 }
 
-func (w *waiter) write(idle func()) {
-	h := w.conn.hub
-	h.mu.Lock()
-	w.writing = true
+func (w *waiter) setAway(away bool) {
+	w.conn.hub.mu.Lock()
+	defer w.conn.hub.mu.Unlock()
+	w.away = away
 	w.advanceLocked()
-	h.mu.Unlock()
-	idle()
-	h.mu.Lock()
-	w.writing = false
-	h.mu.Unlock()
 }
 
 // watch gets the feeds that are missing, and counts the waiter as blocked.
@@ -244,7 +243,7 @@ func (w *waiter) hasTurnLocked() (turn bool) {
 		if l.drainedAt == l.changes {
 			continue
 		}
-		first := slices.IndexFunc(l.waiters, func(other *waiter) bool { return !other.writing })
+		first := slices.IndexFunc(l.waiters, func(other *waiter) bool { return !other.away })
 		if first < 0 || l.waiters[first] != w {
 			return false
 		}
@@ -373,7 +372,8 @@ func (c *Conn) unblock(_ context.Context, call Call) error {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
 	other := c.hub.conns[id]
-	if other == nil || other.waiter == nil || other.waiter.ended != nil || other.session.Client != c.session.Client {
+	if other == nil || other.waiter == nil || other.waiter.ended != nil ||
+		other.session.User != c.session.User && !call.Admin {
 		call.Out.Int(0)
 		return nil
 	}

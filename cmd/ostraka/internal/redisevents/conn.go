@@ -3,33 +3,34 @@ package redisevents
 import (
 	"bytes"
 	"context"
-	"sync/atomic"
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
-// pushBytesMax bounds the pushes that wait for one connection. Beyond it the connection is closed, as in Redis.
-const pushBytesMax = 32 << 20
-
 const (
 	errSyntax     = resp.Error("ERR syntax error")
 	errNotInteger = resp.Error("ERR value is not an integer or out of range")
 )
 
-// Peer is a connection as the hub sees it. Its methods are called from any goroutine, and must neither wait nor call
-// the hub.
+// Peer is a connection as the hub sees it. Its methods must not call the hub.
 type Peer interface {
-	// Pushed means that Conn.TakePushes has something.
-	Pushed()
-	// Disconnect closes the connection, which has missed messages.
+	// Push sends a copy of an encoded message. It is called from any goroutine, and must not wait. The message must not
+	// overtake the reply to a command that has begun: a client would cache the value after its invalidation.
+	Push(message []byte)
+	// Disconnect closes the connection, which has missed messages. It is called as Push is.
 	Disconnect()
+	// WhileBlocked runs wait with a context that ends when the client hangs up. Pushes pass meanwhile.
+	WhileBlocked(wait func(context.Context))
+	// HoldPushes stops pushes within WhileBlocked, or lets them pass again.
+	HoldPushes(hold bool)
 }
 
 // Session is the state of a connection that its commands depend on.
 type Session struct {
-	// Client has the rights of the connection's user.
+	User string
+	// Client has the user's rights. It may be nil until a command is passed to the Conn.
 	Client   *client.Client
 	Database int
 	Protocol resp.Protocol
@@ -42,8 +43,6 @@ type Conn struct {
 	hub  *Hub
 	id   int64
 	peer Peer
-	// pushed is set while pushes is not empty.
-	pushed atomic.Bool
 
 	// Written under the hub's mutex by the connection's goroutine, which reads them without it.
 	session       Session
@@ -52,10 +51,6 @@ type Conn struct {
 	waiter        *waiter  // nil unless a command is blocked
 
 	subscriptionBytes int
-
-	// Guarded by the hub's mutex.
-	pushes       resp.Writer
-	disconnected bool
 }
 
 // Open registers a connection under its CLIENT ID. The caller must close it.
@@ -74,10 +69,17 @@ func (c *Conn) Use(s Session) {
 	}
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
-	c.session, c.pushes.Protocol = s, s.Protocol
+	if s.Client != c.session.Client { // what it has asked for rests on the rights of another user
+		if t := c.tracker; c.Subscribed() || t != nil && t.broadcast {
+			c.peer.Disconnect()
+		} else if t != nil && len(t.keys) > 0 {
+			c.hub.tracking.flushLocked(c)
+		}
+	}
+	c.session = s
 }
 
-// Reset ends the connection's subscriptions and tracking, and drops the pushes that wait.
+// Reset ends the connection's subscriptions and tracking.
 func (c *Conn) Reset() {
 	h := c.hub
 	h.mu.Lock()
@@ -88,7 +90,6 @@ func (c *Conn) Reset() {
 		}
 	}
 	h.tracking.stopLocked(c)
-	c.pushes.Buf = nil
 }
 
 // Close releases all that the connection holds.
@@ -99,53 +100,21 @@ func (c *Conn) Close() {
 	delete(c.hub.conns, c.id)
 }
 
-// TakePushes appends the messages and invalidations that wait for the connection. It may be called from any goroutine,
-// but only between commands, once the replies of earlier ones have been queued: an invalidation that overtook the
-// reply which it concerns would leave a stale value in the client's cache.
-func (c *Conn) TakePushes(to []byte) []byte {
-	if !c.pushed.Load() {
-		return to
-	}
-	c.hub.mu.Lock()
-	defer c.hub.mu.Unlock()
-	return c.takePushesLocked(to)
-}
-
-func (c *Conn) takePushesLocked(to []byte) []byte {
-	to, c.pushes.Buf = append(to, c.pushes.Buf...), nil
-	c.pushed.Store(false)
-	return to
-}
-
-// pushLocked queues what write encodes.
+// pushLocked sends what write encodes.
 func (c *Conn) pushLocked(write func(out *resp.Writer)) {
-	if len(c.pushes.Buf) > pushBytesMax {
-		c.disconnectLocked()
-	}
-	if c.disconnected {
-		return
-	}
-	write(&c.pushes)
-	if c.pushed.Swap(true) {
-		return
-	}
-	c.peer.Pushed()
-	if c.waiter != nil {
-		signal(c.waiter.wake)
-	}
-}
-
-func (c *Conn) disconnectLocked() {
-	if !c.disconnected {
-		c.disconnected, c.pushes.Buf = true, nil
-		c.peer.Disconnect()
+	out := &c.hub.scratch
+	out.Protocol = c.session.Protocol
+	write(out)
+	c.peer.Push(out.Buf)
+	if out.Buf = out.Buf[:0]; cap(out.Buf) > scratchBytesMax {
+		out.Buf = nil
 	}
 }
 
 // Status is what CLIENT LIST shows of a Conn.
 type Status struct {
-	Channels, Patterns, ShardChannels            int
-	Blocked, Tracking, Broadcast, BrokenRedirect bool
+	Channels, Patterns, ShardChannels               int
+	Subscribed, Tracking, Broadcast, BrokenRedirect bool
 	// Redirect is as CLIENT GETREDIR answers.
 	Redirect int64
 }
@@ -155,7 +124,7 @@ func (c *Conn) Status() Status {
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
 	s := Status{Channels: len(c.subscriptions[channel]), Patterns: len(c.subscriptions[pattern]),
-		ShardChannels: len(c.subscriptions[shardChannel]), Blocked: c.waiter != nil, Redirect: -1}
+		ShardChannels: len(c.subscriptions[shardChannel]), Subscribed: c.Subscribed(), Redirect: -1}
 	if t := c.tracker; t != nil {
 		s.Tracking, s.Broadcast, s.BrokenRedirect, s.Redirect = true, t.broadcast, t.brokenRedirect, t.redirect
 	}
@@ -166,14 +135,15 @@ func (c *Conn) Status() Status {
 type Call struct {
 	Args [][]byte
 	Out  *resp.Writer
-	// Nested means that the reply is an element of EXEC's, so that no push may come before it.
-	Nested bool
+	// Admin means that the user may act on other users' connections.
+	Admin bool
 }
 
 // Handler answers a command. An error is a resp.Error or one of package client, and nothing was written then.
 type Handler func(c *Conn, ctx context.Context, call Call) error
 
-// Handlers are the commands that a Conn answers, by their names in the command table.
+// Handlers are the commands that a Conn answers, by their names in the command table. The reply to an UNSUBSCRIBE must
+// be sent after the pushes so far: a RESP2 client would take a later one for a reply.
 var Handlers = map[string]Handler{
 	"subscribe":            channel.subscribe,
 	"psubscribe":           pattern.subscribe,

@@ -66,6 +66,10 @@ type feed struct {
 // acquire returns a feed that delivers all changes from now on, and perhaps earlier ones. The caller must release it.
 func (h *Hub) acquire(ctx context.Context, key feedKey) (*feed, error) {
 	h.mu.Lock()
+	if f := h.acquireOpenLocked(key); f != nil {
+		h.mu.Unlock()
+		return f, nil
+	}
 	f := h.feeds[key]
 	if f == nil {
 		f = &feed{feedKey: key, hub: h, opened: make(chan struct{}), syncing: make(chan struct{}, 1)}
@@ -95,29 +99,31 @@ func (h *Hub) acquire(ctx context.Context, key feedKey) (*feed, error) {
 	return nil, ctx.Err()
 }
 
-// acquireWidest acquires a wide feed, which serves many purposes at once, or a narrow one if the user may not read all
-// that the wide one holds.
-func (h *Hub) acquireWidest(ctx context.Context, wide, narrow feedKey) (*feed, error) {
+// acquireWide is acquire for a feed that serves many purposes at once, but that not every user may read. A refusal is
+// remembered for a while.
+func (h *Hub) acquireWide(ctx context.Context, key feedKey) (*feed, error) {
 	h.mu.Lock()
-	_, denied := h.denied[wide]
+	_, denied := h.denied[key]
 	h.mu.Unlock()
 	if denied {
-		return h.acquire(ctx, narrow)
+		return nil, client.ErrPermissionDenied
 	}
-	f, err := h.acquire(ctx, wide)
-	if !errors.Is(err, client.ErrPermissionDenied) {
+	f, err := h.acquire(ctx, key)
+	if !isDenied(err) {
 		return f, err
 	}
 	h.mu.Lock()
-	h.denied[wide] = struct{}{}
-	h.mu.Unlock()
+	defer h.mu.Unlock()
+	h.denied[key] = struct{}{}
 	time.AfterFunc(linger, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		delete(h.denied, wide)
+		delete(h.denied, key)
 	})
-	return h.acquire(ctx, narrow)
+	return nil, err
 }
+
+func isDenied(err error) bool { return errors.Is(err, client.ErrPermissionDenied) }
 
 // acquireOpenLocked is acquire for a feed that is already in effect. It returns nil if there is none.
 func (h *Hub) acquireOpenLocked(key feedKey) *feed {

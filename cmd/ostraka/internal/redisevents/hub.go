@@ -23,20 +23,28 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
 // settleMax bounds the waits that only make a front end behave more like a single Redis, such as that for a push's
 // waiters to be served. Nothing is lost when one of them times out.
 const settleMax = 500 * time.Millisecond
 
+// scratchBytesMax is the largest buffer that is kept for encoding pushes.
+const scratchBytesMax = 64 << 10
+
 // Config configures a Hub.
 type Config struct {
+	// System returns the front end's own client, for the registry. After a success it is not called again, and Close
+	// calls release.
+	System func(context.Context) (_ *client.Client, release func(), err error)
 	// NamedClients returns the lines of CLIENT LIST for this front end's connections that have a name.
 	NamedClients func() []byte
 }
 
 // Hub is what the connections of one front end share. It is safe for concurrent use.
 type Hub struct {
+	cfg    Config
 	ctx    context.Context
 	cancel context.CancelFunc
 	// running joins the goroutines of the feeds and the registry.
@@ -46,7 +54,13 @@ type Hub struct {
 	// clock orders writes and the synchronizations of feeds.
 	clock atomic.Uint64
 
+	// systemMu is held while Config.System is called.
+	systemMu      sync.Mutex
+	system        atomic.Pointer[client.Client]
+	releaseSystem func()
+
 	mu            sync.Mutex
+	scratch       resp.Writer
 	conns         map[int64]*Conn
 	feeds         map[feedKey]*feed
 	denied        map[feedKey]struct{} // wide feeds that were refused lately
@@ -59,10 +73,11 @@ type Hub struct {
 
 // New returns a hub, which the caller must close.
 func New(cfg Config) *Hub {
-	h := &Hub{conns: make(map[int64]*Conn), feeds: make(map[feedKey]*feed), denied: make(map[feedKey]struct{})}
+	h := &Hub{cfg: cfg, conns: make(map[int64]*Conn), feeds: make(map[feedKey]*feed),
+		denied: make(map[feedKey]struct{})}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.blocking, h.pubsub, h.notifications = newBlocking(), newPubsub(), &notifications{hub: h}
-	h.tracking, h.registry = newTracking(h), newRegistry(h, cfg.NamedClients)
+	h.tracking, h.registry = newTracking(h), newRegistry(h)
 	h.running.Go(h.registry.run)
 	return h
 }
@@ -74,6 +89,26 @@ func (h *Hub) Close() {
 	h.cancel()
 	h.mu.Unlock()
 	h.running.Wait()
+	if h.releaseSystem != nil {
+		h.releaseSystem()
+	}
+}
+
+func (h *Hub) systemClient(ctx context.Context) (*client.Client, error) {
+	if cl := h.system.Load(); cl != nil {
+		return cl, nil
+	}
+	h.systemMu.Lock()
+	defer h.systemMu.Unlock()
+	if h.system.Load() == nil {
+		cl, release, err := h.cfg.System(ctx)
+		if err != nil {
+			return nil, err
+		}
+		h.system.Store(cl)
+		h.releaseSystem = release
+	}
+	return h.system.Load(), nil
 }
 
 // spawnLocked starts a goroutine, unless the hub is closed.
@@ -110,13 +145,6 @@ func (h *Hub) Stats() Stats {
 	}
 	s.TrackingPrefixes = len(prefixes)
 	return s
-}
-
-// ClientsChanged tells the hub that Config.NamedClients has a new result. cl is a client to record it with.
-func (h *Hub) ClientsChanged(cl *client.Client) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.registry.touchLocked(cl)
 }
 
 func signal(c chan struct{}) {

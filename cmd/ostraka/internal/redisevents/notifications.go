@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ostraka-db/ostraka/client"
-	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
@@ -15,9 +14,6 @@ const (
 	notifyKey = "config:notify-keyspace-events"
 	// allClasses are the classes of events that A stands for.
 	allClasses = "g$lshzxetd"
-
-	errEventClass = resp.Error("ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - " +
-		"Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
 )
 
 // notifications turns the events in the shards' histories into messages on the __keyspace and __keyevent channels.
@@ -47,10 +43,12 @@ func (n *notifications) attach(ctx context.Context, s *subscription) error {
 		return err
 	}
 	s.sources = append(s.sources, events)
-	if s.config, err = n.hub.registry.follow(ctx, cl); err != nil {
+	config, err := n.hub.registry.follow(ctx)
+	if err != nil {
 		return err
 	}
-	return s.config.sync(ctx)
+	s.held = append(s.held, config)
+	return config.sync(ctx)
 }
 
 func (n *notifications) changed(f *feed, changes []client.Change) {
@@ -78,42 +76,37 @@ func (n *notifications) interrupted(f *feed) {
 }
 
 // NotifyKeyspaceEvents returns the cluster's setting, as CONFIG GET shows it.
-func (c *Conn) NotifyKeyspaceEvents(ctx context.Context) (string, error) {
-	replies, err := system(ctx, c.session.Client, []string{"get", notifyKey})
+func (h *Hub) NotifyKeyspaceEvents(ctx context.Context) (string, error) {
+	stored, err := h.do(ctx, "get", notifyKey)
 	if err != nil {
 		return "", err
 	}
-	flags := string(replies[0].Bytes)
+	flags := string(stored.Bytes)
 	if rest, all := strings.CutPrefix(flags, allClasses); all {
 		return "A" + rest, nil
 	}
 	return flags, nil
 }
 
-// ParseNotifyKeyspaceEvents checks a value for CONFIG SET, and returns its flags in Redis's order.
-func ParseNotifyKeyspaceEvents(value string) (string, error) {
+// EventFlags is a value of notify-keyspace-events.
+type EventFlags struct{ ordered string }
+
+// ParseEventFlags checks a value of notify-keyspace-events.
+func ParseEventFlags(value string) (flags EventFlags, ok bool) {
 	const order = allClasses + "nKEm"
 	value = strings.ReplaceAll(value, "A", allClasses)
-	if strings.Trim(value, order) != "" {
-		return "", errEventClass
-	}
-	return strings.Map(func(flag rune) rune {
-		if !strings.ContainsRune(value, flag) {
-			return -1
+	for _, flag := range order {
+		if strings.ContainsRune(value, flag) {
+			flags.ordered += string(flag)
 		}
-		return flag
-	}, order), nil
+	}
+	return flags, strings.Trim(value, order) == ""
 }
 
 // SetNotifyKeyspaceEvents changes the setting for the whole cluster, durably.
-func (c *Conn) SetNotifyKeyspaceEvents(ctx context.Context, value string) error {
-	flags, err := ParseNotifyKeyspaceEvents(value)
-	if err != nil {
-		return err
-	}
-	h := c.hub
+func (h *Hub) SetNotifyKeyspaceEvents(ctx context.Context, flags EventFlags) error {
 	h.settle(ctx, h.openFeeds(h.notifications)) // earlier events go by the earlier setting
-	if _, err := system(ctx, c.session.Client, []string{"set", notifyKey, flags}); err != nil {
+	if _, err := h.do(ctx, "set", notifyKey, flags.ordered); err != nil {
 		return err
 	}
 	h.settle(ctx, h.openFeeds(h.registry))

@@ -40,8 +40,8 @@ type subscription struct {
 	name string
 	// sources bring its messages: what is published, and keyspace events.
 	sources []*feed
-	// config keeps notify-keyspace-events current; nil if no keyspace event can match.
-	config *feed
+	// held are the other feeds that it depends on: one that proves the user's right, and the configuration's.
+	held []*feed
 }
 
 // audience is where a feed's messages for one kind of subscription go.
@@ -128,40 +128,66 @@ func (c *Conn) prepare(ctx context.Context, k kind, names [][]byte) (map[string]
 	return added, nil
 }
 
-// acquire gets the subscription's feeds. That the nodes accept and keep them is the check of the user's rights.
+// acquire gets the subscription's feeds. That the nodes accept and keep the user's watch is the check of its rights.
 func (s *subscription) acquire(ctx context.Context) error {
 	if s.kind == channel && s.name == invalidationChannel {
 		return nil
 	}
-	h, cl := s.conn.hub, s.conn.session.Client
-	start := s.name
-	narrow := client.Key(shard.MessageKey(0, []byte(start)))
-	switch s.kind {
-	case shardChannel:
-		narrow = client.Key(shard.MessageKey(shard.SlotOf([]byte(start)), []byte(start)))
-	case pattern:
-		start = start[:strings.IndexAny(start+"*", `*?[\`)]
-		narrow = client.Prefix(shard.MessageKey(0, []byte(start)))
+	h := s.conn.hub
+	f, err := h.acquireWide(ctx, h.pubsub.allMessages(s.conn.session.Client))
+	if isDenied(err) {
+		f, err = s.acquireRestricted(ctx)
 	}
-	wide := client.Prefix(shard.Reserved(shard.KindMessage))
-	f, err := h.acquireWidest(ctx, newFeedKey(h.pubsub, cl, wide).withValues(),
-		newFeedKey(h.pubsub, cl, narrow).withValues())
 	if err != nil {
 		return err
 	}
 	s.sources = append(s.sources, f)
-	if mayGetNotifications(s.kind, start) {
+	if mayGetNotifications(s.kind, s.start()) {
 		return h.notifications.attach(ctx, s)
 	}
 	return nil
 }
 
-func (s *subscription) feeds() []*feed {
-	if s.config == nil {
-		return s.sources
-	}
-	return append([]*feed{s.config}, s.sources...)
+func (p *pubsub) allMessages(cl *client.Client) feedKey {
+	return newFeedKey(p, cl, client.Prefix(shard.Reserved(shard.KindMessage))).withValues()
 }
+
+// start returns what all channels of the subscription begin with.
+func (s *subscription) start() string {
+	if s.kind != pattern {
+		return s.name
+	}
+	return s.name[:strings.IndexAny(s.name+"*", `*?[\`)]
+}
+
+// acquireRestricted returns the source for a user who may not read all keys. Its own watch can cover only the channel's
+// usual slot, and would miss transactions on other shards. So the front end's is used, if that may read everything.
+func (s *subscription) acquireRestricted(ctx context.Context) (*feed, error) {
+	h, start := s.conn.hub, []byte(s.start())
+	keys := client.Key(shard.MessageKey(0, start))
+	switch s.kind {
+	case shardChannel:
+		keys = client.Key(shard.MessageKey(shard.SlotOf(start), start))
+	case pattern:
+		keys = client.Prefix(keys.Start)
+	}
+	system, err := h.systemClient(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own, err := h.acquire(ctx, newFeedKey(h.pubsub, s.conn.session.Client, keys).withValues())
+	if err != nil {
+		return nil, err
+	}
+	all, err := h.acquireWide(ctx, h.pubsub.allMessages(system))
+	if isDenied(err) {
+		return own, nil
+	}
+	s.held = append(s.held, own)
+	return all, err
+}
+
+func (s *subscription) feeds() []*feed { return slices.Concat(s.sources, s.held) }
 
 func (s *subscription) releaseLocked() {
 	for _, f := range s.feeds() {
@@ -189,9 +215,6 @@ func (k kind) unsubscribe(c *Conn, ctx context.Context, call Call) error {
 	h.settle(ctx, sources) // PUBLISH has counted this subscriber for the messages that are under way
 
 	h.mu.Lock()
-	if !call.Nested { // after the last confirmation, a RESP2 client would take a message for a reply
-		call.Out.Buf = c.takePushesLocked(call.Out.Buf)
-	}
 	if len(names) == 0 {
 		c.confirm(call.Out, k, "unsubscribe", nil)
 	}
@@ -235,7 +258,7 @@ func (p *pubsub) addLocked(s *subscription) {
 		put(p.subscribers[a], s.name, c, struct{}{})
 	}
 	p.counts[s.kind][s.name]++
-	c.hub.registry.touchLocked(c.session.Client)
+	c.hub.registry.touchLocked()
 }
 
 func (p *pubsub) removeLocked(s *subscription) {
@@ -252,7 +275,7 @@ func (p *pubsub) removeLocked(s *subscription) {
 		delete(p.counts[s.kind], s.name)
 	}
 	s.releaseLocked()
-	c.hub.registry.touchLocked(c.session.Client)
+	c.hub.registry.touchLocked()
 }
 
 func (p *pubsub) changed(f *feed, changes []client.Change) {
@@ -269,12 +292,17 @@ func (p *pubsub) changed(f *feed, changes []client.Change) {
 	}
 }
 
-// interrupted disconnects a feed's subscribers. That is the only way to tell them that they have missed messages.
+// interrupted disconnects the subscribers that depend on a feed. Nothing else can tell them that they miss messages.
 func (p *pubsub) interrupted(f *feed) {
-	for k := range kinds {
-		for _, conns := range p.subscribers[audience{f, k}] {
-			for c := range conns {
-				c.disconnectLocked()
+	if f.users == 0 {
+		return
+	}
+	for _, c := range f.hub.conns {
+		for _, ofKind := range c.subscriptions {
+			for _, s := range ofKind {
+				if slices.Contains(s.sources, f) || slices.Contains(s.held, f) {
+					c.peer.Disconnect()
+				}
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
@@ -18,22 +19,24 @@ const (
 	recordTTL     = 15 * time.Second
 	recordRefresh = recordTTL / 3
 	// A record of more than promptBytesMax is written at most once in lazyPause, and nobody waits for it.
-	promptBytesMax = 16 << 10
-	lazyPause      = time.Second
+	promptBytesMax = 48 << 10
+	lazyPause      = 250 * time.Millisecond
+	// namesDelay gathers the names of connections that come and go into one write.
+	namesDelay = 100 * time.Millisecond
 )
 
 // registry lets front ends count each other's subscribers and list each other's clients. Each keeps its record under
 // a key of the system database while it has anything to tell, and mirrors that database while it is asked about others.
 // No message depends on it.
 type registry struct {
-	hub          *Hub
-	key          string
-	namedClients func() []byte
+	hub *Hub
+	key string
+	// renamed is set while a change of names waits for namesDelay.
+	renamed atomic.Bool
 	// touched holds a token when the record may have changed.
 	touched chan struct{}
 
 	// Guarded by the hub's mutex.
-	writer *client.Client
 	// recorded is closed when the last change of the record has been written, or has failed to be.
 	recorded chan struct{}
 	// dirty means that the write which closes recorded has not begun.
@@ -50,26 +53,46 @@ type mirror struct {
 	changed map[string]struct{}
 }
 
-func newRegistry(h *Hub, namedClients func() []byte) *registry {
-	return &registry{hub: h, key: recordKeyPrefix + rand.Text(), namedClients: namedClients, prompt: true,
+func newRegistry(h *Hub) *registry {
+	return &registry{hub: h, key: recordKeyPrefix + rand.Text(), prompt: true,
 		touched: make(chan struct{}, 1), mirrors: make(map[*feed]*mirror)}
 }
 
-// system runs commands in the system database.
-func system(ctx context.Context, cl *client.Client, commands ...[]string) ([]resp.Value, error) {
-	var out resp.Writer
-	for _, args := range commands {
-		out.Array(len(args))
-		for _, arg := range args {
-			out.BulkString(arg)
-		}
+// do runs a command in the system database.
+func (h *Hub) do(ctx context.Context, args ...string) (resp.Value, error) {
+	cl, err := h.systemClient(ctx)
+	if err != nil {
+		return resp.Value{}, err
 	}
-	return values(do(ctx, Session{Client: cl, Database: shard.SystemDatabase, Protocol: resp.RESP2}, out.Buf))
+	var command resp.Writer
+	command.Array(len(args))
+	for _, arg := range args {
+		command.BulkString(arg)
+	}
+	replies, err := values(do(ctx, Session{Client: cl, Database: shard.SystemDatabase}, command.Buf))
+	if err != nil {
+		return resp.Value{}, err
+	}
+	return replies[0], nil
 }
 
-// touchLocked has the record written again, with a client.
-func (r *registry) touchLocked(cl *client.Client) {
-	if r.writer = cl; !r.dirty {
+// NamesChanged tells the hub that Config.NamedClients has a new result.
+func (h *Hub) NamesChanged() {
+	r := h.registry
+	if r.renamed.Swap(true) {
+		return
+	}
+	time.AfterFunc(namesDelay, func() {
+		r.renamed.Store(false)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		r.touchLocked()
+	})
+}
+
+// touchLocked has the record written again.
+func (r *registry) touchLocked() {
+	if !r.dirty {
 		r.dirty, r.recorded = true, make(chan struct{})
 		signal(r.touched)
 	}
@@ -126,11 +149,10 @@ func (r *registry) write(ctx context.Context) (exists, prompt bool) {
 	if r.dirty {
 		defer close(r.recorded)
 	}
-	cl := r.writer
 	r.dirty = false
 	h.mu.Unlock()
 
-	clients := r.namedClients()
+	clients := h.cfg.NamedClients()
 	h.mu.Lock()
 	encoded := record{h.pubsub.counts, clients}.encode()
 	h.mu.Unlock()
@@ -138,7 +160,7 @@ func (r *registry) write(ctx context.Context) (exists, prompt bool) {
 	if len(encoded) > 0 {
 		command = []string{"set", r.key, string(encoded), "px", strconv.FormatInt(recordTTL.Milliseconds(), 10)}
 	}
-	_, err := system(ctx, cl, command)
+	_, err := h.do(ctx, command...)
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -147,8 +169,12 @@ func (r *registry) write(ctx context.Context) (exists, prompt bool) {
 }
 
 // follow returns a feed whose mirror is loaded. The caller must release it.
-func (r *registry) follow(ctx context.Context, cl *client.Client) (*feed, error) {
-	f, err := r.hub.acquire(ctx, newFeedKey(r, cl, client.Prefix(shard.StoredKey(shard.SystemDatabase, nil))).withValues())
+func (r *registry) follow(ctx context.Context) (*feed, error) {
+	cl, err := r.hub.systemClient(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f, err := r.hub.acquireWide(ctx, r.feedKey(cl))
 	if err != nil {
 		return nil, err
 	}
@@ -159,12 +185,10 @@ func (r *registry) follow(ctx context.Context, cl *client.Client) (*feed, error)
 	return f, nil
 }
 
-// followPromptly is follow for a caller that can do without. It returns nil after an error, or settleMax.
-func (r *registry) followPromptly(ctx context.Context, cl *client.Client) *feed {
-	ctx, cancel := context.WithTimeout(ctx, settleMax)
-	defer cancel()
-	f, _ := r.follow(ctx, cl)
-	return f
+var systemKeys = client.Prefix(shard.StoredKey(shard.SystemDatabase, nil))
+
+func (r *registry) feedKey(cl *client.Client) feedKey {
+	return newFeedKey(r, cl, systemKeys).withValues()
 }
 
 // load reads what the system database held before a feed began, unless that has been done.
@@ -177,15 +201,15 @@ func (r *registry) load(ctx context.Context, f *feed) error {
 	if loaded {
 		return nil
 	}
-	listed, err := system(ctx, f.client, []string{"keys", recordKeyPrefix + "*"})
+	listed, err := h.do(ctx, "keys", recordKeyPrefix+"*")
 	if err != nil {
 		return err
 	}
 	mget := []string{"mget", notifyKey}
-	for _, key := range listed[0].Elements {
+	for _, key := range listed.Elements {
 		mget = append(mget, string(key.Bytes))
 	}
-	read, err := system(ctx, f.client, mget)
+	read, err := h.do(ctx, mget...)
 	if err != nil {
 		return err
 	}
@@ -194,7 +218,7 @@ func (r *registry) load(ctx context.Context, f *feed) error {
 	if m.changed == nil {
 		return nil
 	}
-	for i, value := range read[0].Elements {
+	for i, value := range read.Elements {
 		if _, changed := m.changed[mget[1+i]]; !changed {
 			r.applyLocked(m, mget[1+i], value.Bytes)
 		}
@@ -247,21 +271,31 @@ func (r *registry) interrupted(f *feed) {
 // This one's has no clients.
 func (c *Conn) eachFrontEnd(ctx context.Context, visit func(record)) error {
 	h := c.hub
-	var f *feed
-	if !c.session.NodeOnly {
-		var err error
-		if f, err = h.registry.follow(ctx, c.session.Client); err != nil {
-			return err
-		}
+	f, err := c.followOthers(ctx)
+	if f != nil {
 		defer f.release()
-		if err := f.sync(ctx); err != nil {
-			return err
-		}
+		err = f.sync(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.registry.eachLocked(f, visit)
 	return nil
+}
+
+// followOthers is registry.follow. It returns nil if the connection sees no other front end, as in a proxy whose user
+// may not read all keys.
+func (c *Conn) followOthers(ctx context.Context) (*feed, error) {
+	if c.session.NodeOnly {
+		return nil, nil
+	}
+	f, err := c.hub.registry.follow(ctx)
+	if isDenied(err) {
+		return nil, nil
+	}
+	return f, err
 }
 
 // eachLocked visits this front end's record, and those in the mirror of a feed, which may be nil.

@@ -94,18 +94,20 @@ func (e *Effects) After(ctx context.Context) {
 // Publishes reports whether a command is one for Conn.Receivers.
 func Publishes(cmd *redis.Command) bool { return cmd.Name == "publish" || cmd.Name == "spublish" }
 
-// Receivers returns the reply to a PUBLISH or SPUBLISH, which a shard cannot know. Call it before the command is sent,
-// since a subscriber may leave as soon as it has the message. If the registry cannot be read, it counts this front end.
+// Receivers counts the subscribers for a PUBLISH or SPUBLISH, which a shard cannot. If the registry cannot be read
+// promptly, it counts those of this front end.
+//
+// The reply should be the higher of the counts before and after the command. A subscriber may leave as soon as it has
+// the message, and the news of one that has just come to another front end may still be under way.
 func (c *Conn) Receivers(ctx context.Context, args [][]byte) (n int64) {
 	h := c.hub
 	k := channel
 	if is(args[0], "spublish") {
 		k = shardChannel
 	}
-	var f *feed
-	if !c.session.NodeOnly {
-		f = h.registry.followPromptly(ctx, c.session.Client)
-	}
+	ctx, cancel := context.WithTimeout(ctx, settleMax)
+	defer cancel()
+	f, _ := c.followOthers(ctx)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.registry.eachLocked(f, func(r record) { n += r.counts.receivers(k, args[1]) })

@@ -47,6 +47,9 @@ func (t *tracker) isOwn(change client.Change) bool {
 	return true
 }
 
+// Tracks reports whether tracking is on.
+func (c *Conn) Tracks() bool { return c.tracker != nil }
+
 // TakeCaching reports whether the keys that the next command reads are tracked. It must be called for each command or
 // transaction other than CLIENT's, because CLIENT CACHING holds only for one.
 func (c *Conn) TakeCaching() bool {
@@ -114,7 +117,7 @@ func (c *Conn) parseRedirect(arg []byte) (int64, error) {
 	}
 	c.hub.mu.Lock()
 	defer c.hub.mu.Unlock()
-	if other := c.hub.conns[id]; other == nil || other.session.Client != c.session.Client {
+	if other := c.hub.conns[id]; other == nil || other.session.User != c.session.User {
 		return 0, resp.Error("ERR The client ID you want redirect to does not exist")
 	}
 	return id, nil

@@ -3,7 +3,6 @@ package redisevents
 import (
 	"bytes"
 	"context"
-	"errors"
 	"hash/maphash"
 	"time"
 
@@ -70,7 +69,11 @@ func (t *tracking) acquire(ctx context.Context, cl *client.Client, keys client.K
 	if shard.IsReserved(keys.Start) {
 		wide = client.Prefix(shard.Reserved(shard.KindDatabase))
 	}
-	return t.hub.acquireWidest(ctx, newFeedKey(t, cl, wide), newFeedKey(t, cl, keys))
+	f, err := t.hub.acquireWide(ctx, newFeedKey(t, cl, wide))
+	if isDenied(err) {
+		return t.hub.acquire(ctx, newFeedKey(t, cl, keys))
+	}
+	return f, err
 }
 
 // track enters a key that the connection is about to read. If it cannot be watched, the reply is invalidated at once.
@@ -84,7 +87,7 @@ func (t *tracking) track(ctx context.Context, c *Conn, name []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case errors.Is(err, client.ErrPermissionDenied): // so is the read
+	case isDenied(err): // so is the read
 	case err != nil || f.err != nil:
 		t.sendLocked(c, [][]byte{name})
 	case t.readers[string(key)][c] != nil:
@@ -205,7 +208,7 @@ func (t *tracking) interrupted(f *feed) {
 	for _, conns := range t.broadcasts[f] {
 		for c := range conns {
 			if t.sendLocked(c, nil); f.err != nil {
-				c.disconnectLocked()
+				c.peer.Disconnect()
 			}
 		}
 	}

@@ -30,6 +30,8 @@ type batched struct {
 	// offset is where it begins in the program.
 	offset int
 	silent bool
+	// receivers is the count for a PUBLISH, from before it was sent.
+	receivers int64
 }
 
 func (c *conn) addToBatch(cmd *redis.Command, args [][]byte, stale bool) {
@@ -37,8 +39,10 @@ func (c *conn) addToBatch(cmd *redis.Command, args [][]byte, stale bool) {
 	if stale != b.stale || len(b.program.Commands) >= batchBytesMax {
 		c.runBatch()
 	}
-	b.commands = append(b.commands, batched{cmd, len(b.program.Commands), c.replies.silent()})
+	offset := len(b.program.Commands)
 	b.program.Commands = resp.AppendCommand(b.program.Commands, args...)
+	b.commands = append(b.commands,
+		batched{cmd, offset, c.replies.silent(), c.countReceivers(cmd, b.program.Commands[offset:])})
 	b.stale, b.writes = stale, b.writes || cmd.Is(redis.Write)
 }
 
@@ -54,7 +58,10 @@ func (c *conn) runBatch() {
 			c.onReply(nil, err)
 		}
 	} else {
-		cluster.DoAllWith(c.ctx, &b.program, client.DoOptions{Stale: b.stale, Shards: c.shards}, b.onReply)
+		effects := c.events.Before(c.ctx, &b.program)
+		stale := b.stale && !c.events.Tracks() // a replica's value may be older than its last invalidation
+		cluster.DoAllWith(c.ctx, &b.program, client.DoOptions{Stale: stale, Shards: c.shards}, b.onReply)
+		effects.After(c.ctx)
 	}
 	b.program.Commands, b.commands, b.answered, b.writes = reuse(b.program.Commands), b.commands[:0], 0, false
 }
@@ -66,7 +73,7 @@ func (c *conn) onReply(raw []byte, err error) {
 	if err != nil {
 		c.out.Error(c.errorText(c.noteFailure(err)))
 	} else {
-		c.out.Buf = append(c.out.Buf, raw...)
+		c.appendReply(raw, command.cmd, b.program.Commands[command.offset:], command.receivers)
 	}
 	if took, slow := c.count(command.cmd, c.out.Buf[start:]); slow {
 		args, _, _ := resp.CutCommand(b.program.Commands[command.offset:], nil) // it was encoded here
@@ -88,6 +95,7 @@ func (c *conn) connect(write bool) (_ *client.Client, err error) {
 			return nil, err
 		}
 	}
+	c.shareSession()
 	if write && c.unsettled {
 		if err := c.client.Fence(c.ctx); err != nil {
 			return nil, err
@@ -101,6 +109,7 @@ func (c *conn) dropClient() {
 	if c.client != nil {
 		c.release()
 		c.client, c.release = nil, nil
+		c.shareSession()
 	}
 }
 
@@ -120,6 +129,9 @@ func (c *conn) do(p *redis.Program, reply func(raw []byte) error) error {
 	cluster, failed := c.connect(p.Flags()&redis.Write != 0)
 	if failed != nil {
 		return c.noteFailure(failed)
+	}
+	if p.Atomic {
+		defer c.events.Before(c.ctx, p).After(c.ctx)
 	}
 	cluster.DoAll(c.ctx, p, func(raw []byte, err error) {
 		switch {

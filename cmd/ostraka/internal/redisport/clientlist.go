@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisevents"
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
@@ -84,29 +85,36 @@ func (c *conn) setSwitch(target *bool, args [][]byte) error {
 
 // describe appends the connection's line of CLIENT LIST. Any goroutine may call it.
 func (c *conn) describe(b []byte) []byte {
-	v, command := c.view(), "NULL"
+	v, e, command := c.view(), c.events.Status(), "NULL"
 	if v.lastCommand != nil {
 		command = v.lastCommand.Name
 	}
-	return fmt.Appendf(b, "id=%d addr=%s laddr=%s name=%s age=%d idle=%d flags=%s db=%d sub=0 psub=0 ssub=0 multi=%d "+
-		"omem=%d cmd=%s user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s\n",
+	return fmt.Appendf(b, "id=%d addr=%s laddr=%s name=%s age=%d idle=%d flags=%s db=%d sub=%d psub=%d ssub=%d "+
+		"multi=%d omem=%d cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s\n",
 		c.id, c.socket.RemoteAddr(), c.socket.LocalAddr(), v.name, time.Since(c.opened)/time.Second,
-		time.Since(v.lastActive)/time.Second, v.flags(), v.db, v.queued, c.socket.queued.Load(), command,
-		cmp.Or(v.user, defaultUser), v.protocol, v.libraryName, v.libraryVersion)
+		time.Since(v.lastActive)/time.Second, v.flags(e), v.db, e.Channels, e.Patterns, e.ShardChannels, v.queued,
+		c.socket.queued.Load(), command, cmp.Or(v.user, defaultUser), e.Redirect, v.protocol, v.libraryName,
+		v.libraryVersion)
 }
 
-func (s *state) flags() string {
+func (s *state) flags(e redisevents.Status) string {
 	var letters []byte
-	for i, set := range []bool{s.queued >= 0, s.blocked, s.readOnly, s.noEvict, s.noTouch} {
+	for i, set := range []bool{e.Subscribed, s.queued >= 0, s.blocked, e.Tracking, e.BrokenRedirect, e.Broadcast,
+		s.readOnly, s.noEvict, s.noTouch} {
 		if set {
-			letters = append(letters, "xbreT"[i])
+			letters = append(letters, "PxbtRBreT"[i])
 		}
 	}
 	return cmp.Or(string(letters), "N")
 }
 
 // kind is the connection's type for CLIENT LIST and CLIENT KILL.
-func (c *conn) kind() string { return "normal" }
+func (c *conn) kind() string {
+	if c.events.Status().Subscribed {
+		return "pubsub"
+	}
+	return "normal"
+}
 
 func clientInfo(c *conn, _ [][]byte) error {
 	c.publish()
@@ -151,6 +159,9 @@ func clientList(c *conn, args [][]byte) error {
 	var lines []byte
 	for _, other := range c.matching(c.monitors(), filters) {
 		lines = other.describe(lines)
+	}
+	if len(filters) == 0 {
+		lines = c.appendOtherClients(lines)
 	}
 	c.out.Verbatim("txt", lines)
 	return nil

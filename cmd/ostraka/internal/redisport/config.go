@@ -20,6 +20,8 @@ func init() {
 // A setting is one of Redis's that means something here.
 type setting struct {
 	get func(*conn) string
+	// load replaces get for a setting that the cluster keeps.
+	load func(*conn) (string, error)
 	// parse checks a new value and returns the function that sets it, or else the reason. It is nil if the setting is
 	// fixed, or changed by other means.
 	parse func(c *conn, value string) (set func() error, reason string)
@@ -47,26 +49,41 @@ func fixed(value string) setting { return setting{get: func(*conn) string { retu
 
 func integer(least, most int64, of func(*Server) *atomic.Int64) setting {
 	return setting{
-		get: func(c *conn) string { return strconv.FormatInt(of(c.server).Load(), 10) },
-		parse: func(c *conn, value string) (func() error, string) {
-			n, ok := resp.ParseInt([]byte(value))
-			switch {
-			case !ok:
-				return nil, "argument couldn't be parsed into an integer"
-			case n < least || n > most:
-				return nil, "argument must be between " + strconv.FormatInt(least, 10) + " and " +
-					strconv.FormatInt(most, 10) + " inclusive"
-			}
-			return func() error { of(c.server).Store(n); return nil }, ""
-		},
+		get:   func(c *conn) string { return strconv.FormatInt(of(c.server).Load(), 10) },
+		parse: parseInteger(least, most, func(s *Server, n int64) { of(s).Store(n) }),
 	}
+}
+
+func parseInteger(least, most int64, set func(*Server, int64)) func(*conn, string) (func() error, string) {
+	return func(c *conn, value string) (func() error, string) {
+		n, ok := resp.ParseInt([]byte(value))
+		switch {
+		case !ok:
+			return nil, "argument couldn't be parsed into an integer"
+		case n < least || n > most:
+			return nil, "argument must be between " + strconv.FormatInt(least, 10) + " and " +
+				strconv.FormatInt(most, 10) + " inclusive"
+		}
+		return func() error { set(c.server, n); return nil }, ""
+	}
+}
+
+func (s setting) value(c *conn) (string, error) {
+	if s.load != nil {
+		return s.load(c)
+	}
+	return s.get(c), nil
 }
 
 func configGet(c *conn, args [][]byte) error {
 	mark, n := c.out.Defer(), 0
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if slices.ContainsFunc(args[2:], func(pattern []byte) bool { return redis.Match(pattern, []byte(name), true) }) {
-			c.field(name, settings[name].get(c))
+			value, err := settings[name].value(c)
+			if err != nil {
+				return err
+			}
+			c.field(name, value)
 			n++
 		}
 	}

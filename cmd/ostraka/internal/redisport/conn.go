@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisevents"
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/server"
@@ -34,6 +36,7 @@ type conn struct {
 	socket  *socket
 	ctx     context.Context
 	cancel  context.CancelFunc
+	events  *redisevents.Conn
 
 	// stream is the socket, or TLS above it. caller is the same on a node, and nil in the proxy.
 	stream net.Conn
@@ -42,6 +45,8 @@ type conn struct {
 	// inputBytes is this connection's input in Server.buffered.
 	inputBytes int
 	out        resp.Writer
+	// replyStart is where the reply of the current local command begins in out.
+	replyStart int
 	// writeMu orders the writes of replies and of pushes.
 	writeMu sync.Mutex
 	pushes  pushes
@@ -124,6 +129,7 @@ func (c *conn) run() {
 }
 
 func (c *conn) close() {
+	c.events.Close()
 	_ = c.socket.awaitRoom(0, c.server.cfg.stallMax) // the last replies are lost if nobody reads them
 	c.stream.Close()
 	c.pushes.mu.Lock() // no Push begins a delivery after this
@@ -133,6 +139,9 @@ func (c *conn) close() {
 	c.pushes.running.Wait()
 	c.server.buffered.Add(-int64(c.inputBytes))
 	c.dropClient()
+	if c.view().name != "" {
+		c.server.events.NamesChanged()
+	}
 }
 
 // serveBuffered runs the commands that have arrived.
@@ -192,10 +201,9 @@ func (c *conn) dispatch(args [][]byte) {
 	case c.queued >= 0 && !locals[cmd.Index].immediate:
 		c.queue(cmd, args)
 	case c.handlerOf(cmd) != nil:
-		c.runBatch()
-		c.takePushes()
-		c.runLocal(cmd, args)
-		c.flushIfLarge()
+		c.runLocal(cmd, c.handlerOf(cmd), args)
+	case redisevents.Blocks(cmd, args):
+		c.runLocal(cmd, block, args)
 	default:
 		c.addToBatch(cmd, args, stale)
 	}
@@ -221,6 +229,8 @@ func (c *conn) admit(cmd *redis.Command, args [][]byte) (stale bool, err error) 
 	case c.refusal != nil && (!locals[cmd.Index].anonymous || c.refusal == server.ErrLoopbackOnly):
 		c.closing = c.refusal == server.ErrLoopbackOnly
 		return false, loginError(c.refusal)
+	case c.inSubscriberMode() && !servesSubscribers(cmd):
+		return false, errSubscriberMode(cmd)
 	case c.cluster:
 		return c.route(cmd, args)
 	case cmd.Group == "cluster":
@@ -248,19 +258,26 @@ func (c *conn) reject(cmd *redis.Command, err error) {
 }
 
 // runLocal runs a command that the front end answers.
-func (c *conn) runLocal(cmd *redis.Command, args [][]byte) {
-	start := len(c.out.Buf)
-	if err := c.handlerOf(cmd)(c, args); err != nil {
-		c.out.Buf = c.out.Buf[:min(start, len(c.out.Buf))]
+func (c *conn) runLocal(cmd *redis.Command, run handler, args [][]byte) {
+	c.runBatch()
+	c.takePushes()
+	if c.queued < 0 && cmd.Name != "multi" && !strings.HasPrefix(cmd.Name, "client|") {
+		c.events.TakeCaching()
+	}
+	c.replyStart = len(c.out.Buf)
+	err := run(c, args)
+	if err != nil {
+		c.out.Buf = c.out.Buf[:c.replyStart]
 		c.out.Error(c.errorText(err))
 	}
-	start = min(start, len(c.out.Buf)) // a handler that blocks has flushed
-	if took, slow := c.count(cmd, c.out.Buf[start:]); slow && !locals[cmd.Index].secret && !cmd.Is(redis.Blocking) {
+	row := &locals[cmd.Index]
+	if took, slow := c.count(cmd, c.out.Buf[c.replyStart:]); slow && !row.secret && !cmd.Is(redis.Blocking) {
 		c.logSlow(args, took)
 	}
-	if c.replies.silent() {
-		c.out.Buf = c.out.Buf[:start]
+	if c.replies.silent() && (err != nil || !row.pushed) {
+		c.out.Buf = c.out.Buf[:c.replyStart]
 	}
+	c.flushIfLarge()
 }
 
 // count notes that a command has been answered.
@@ -275,6 +292,9 @@ func (c *conn) count(cmd *redis.Command, reply []byte) (took time.Duration, slow
 func (c *conn) publish() {
 	c.shownMu.Lock()
 	defer c.shownMu.Unlock()
+	if c.shown.name != c.name {
+		c.server.events.NamesChanged()
+	}
 	c.shown = c.state
 }
 

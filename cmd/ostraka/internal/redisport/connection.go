@@ -1,6 +1,7 @@
 package redisport
 
 import (
+	"bytes"
 	"strconv"
 	"time"
 
@@ -24,13 +25,17 @@ func init() {
 }
 
 func ping(c *conn, args [][]byte) error {
-	switch len(args) {
-	case 1:
-		c.out.Status("PONG")
-	case 2:
-		c.out.Bulk(args[1])
-	default:
+	switch {
+	case len(args) > 2:
 		return errArity("ping")
+	case c.inSubscriberMode():
+		c.out.Array(2)
+		c.out.BulkString("pong")
+		c.out.Bulk(bytes.Join(args[1:], nil))
+	case len(args) == 1:
+		c.out.Status("PONG")
+	default:
+		c.out.Bulk(args[1])
 	}
 	return nil
 }
@@ -69,6 +74,8 @@ func quit(c *conn, args [][]byte) error {
 
 func reset(c *conn, _ [][]byte) error {
 	c.endTransaction()
+	c.events.Reset()
+	c.takePushes()
 	c.setProtocol(resp.RESP2)
 	c.name, c.db, c.replies = "", 0, repliesOn
 	c.readOnly, c.noEvict, c.noTouch = false, false, false

@@ -17,6 +17,8 @@ type local struct {
 	anonymous, immediate bool
 	// secret commands have a password among their arguments.
 	secret bool
+	// pushed commands answer with pushes, which CLIENT REPLY does not turn off.
+	pushed bool
 }
 
 // locals has a row for each command, by its index.

@@ -104,7 +104,10 @@ func infoClients(c *conn, t *infoText) {
 	t.add("connected_clients:%d", len(c.server.conns))
 	c.server.mu.Unlock()
 	t.add("maxclients:%d", c.server.cfg.ConnectionsMax)
-	t.add("blocked_clients:%d", c.server.stats.blocked.Load())
+	events := c.server.events.Stats()
+	t.add("blocked_clients:%d", events.BlockedClients)
+	t.add("tracking_clients:%d", events.TrackingClients)
+	t.add("total_blocking_keys:%d", events.BlockingKeys)
 }
 
 // memory is a node's use of memory. In the proxy it is that of the fullest node.
@@ -184,6 +187,14 @@ func infoStats(c *conn, t *infoText) {
 	t.add("total_connections_received:%d", s.connections.Load())
 	t.add("total_commands_processed:%d", commands)
 	t.add("rejected_connections:%d", s.rejectedConnections.Load())
+	events := c.server.events.Stats()
+	t.add("pubsub_channels:%d", events.Channels)
+	t.add("pubsub_patterns:%d", events.Patterns)
+	t.add("pubsubshard_channels:%d", events.ShardChannels)
+	t.add("tracking_total_keys:%d", events.TrackingKeys)
+	t.add("tracking_total_items:%d", events.TrackingItems)
+	t.add("tracking_total_prefixes:%d", events.TrackingPrefixes)
+	t.add("open_watches:%d", events.Watches)
 	t.add("total_error_replies:%d", s.errorReplies.Load())
 	t.add("client_output_buffer_limit_disconnections:%d", s.outputDisconnections.Load())
 }

@@ -38,6 +38,7 @@ func (c *conn) adopt(principal server.Principal, refusal error) {
 		c.dropClient()
 	}
 	c.principal, c.login, c.user = principal, c.claim, principal.User()
+	c.shareSession()
 }
 
 // logOut makes the connection whoever its certificate says, if anyone.
@@ -159,4 +160,7 @@ func helloOptions(options [][]byte) (login [][]byte, name []byte, err error) {
 	return login, name, err
 }
 
-func (c *conn) setProtocol(p resp.Protocol) { c.protocol, c.out.Protocol = p, p }
+func (c *conn) setProtocol(p resp.Protocol) {
+	c.protocol, c.out.Protocol = p, p
+	c.shareSession()
+}

@@ -109,7 +109,7 @@ func (c *conn) flushIfLarge() {
 
 // flushed empties the replies, and pauses the connection while its client is far behind.
 func (c *conn) flushed() {
-	c.out.Buf = reuse(c.out.Buf)
+	c.out.Buf, c.replyStart = reuse(c.out.Buf), 0
 	if c.socket.awaitRoom(outputBytesMax, c.server.cfg.stallMax) != nil {
 		c.closeForOutput()
 	}
@@ -141,8 +141,6 @@ func reuse(b []byte) []byte {
 // whileBlocked runs wait, which may take any time, with a context that ends if the client goes away or the server
 // stops. Pushes pass meanwhile. The command's arguments become invalid: wait must have a copy.
 func (c *conn) whileBlocked(wait func(context.Context)) {
-	c.server.stats.blocked.Add(1)
-	defer c.server.stats.blocked.Add(-1)
 	c.blocked = true
 	c.setIdle()
 	ctx, cancel := context.WithCancel(c.ctx)

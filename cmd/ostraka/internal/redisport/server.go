@@ -27,6 +27,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisevents"
 	"github.com/ostraka-db/ostraka/server"
 )
 
@@ -69,6 +70,7 @@ type Server struct {
 	runID   string
 
 	clients  clients
+	events   *redisevents.Hub // set by Run
 	status   statusCache
 	topology topology
 	stats    *stats
@@ -111,6 +113,7 @@ func (s *Server) Run(ctx context.Context) {
 	listeners := slices.DeleteFunc([]net.Listener{s.cfg.Plain, s.cfg.Cluster}, func(l net.Listener) bool {
 		return l == nil
 	})
+	s.events = redisevents.New(redisevents.Config{System: s.privileged, NamedClients: s.namedClients})
 	var accepting sync.WaitGroup
 	if s.awaitNode(ctx) {
 		s.background.Go(s.sweep)
@@ -130,6 +133,7 @@ func (s *Server) Run(ctx context.Context) {
 	}
 	accepting.Wait()
 	s.drain()
+	s.events.Close()
 	s.background.Wait()
 	s.clients.closeIdle(0)
 }
@@ -192,7 +196,7 @@ func (s *Server) register(c *conn) bool {
 		return false
 	}
 	s.lastID++
-	c.id, s.conns[s.lastID] = s.lastID, c
+	c.id, c.events, s.conns[s.lastID] = s.lastID, s.events.Open(s.lastID, peer{c}), c
 	return true
 }
 

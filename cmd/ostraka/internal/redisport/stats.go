@@ -37,8 +37,6 @@ func init() {
 // stats are the counters of INFO, for this process's ports.
 type stats struct {
 	connections, rejectedConnections, outputDisconnections, errorReplies atomic.Int64
-	// blocked is the number of connections that wait in a blocking command.
-	blocked atomic.Int64
 	// commands is indexed like redis.Commands.
 	commands []commandStats
 

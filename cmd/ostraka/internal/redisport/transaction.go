@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisevents"
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/shard"
@@ -41,9 +42,11 @@ type transaction struct {
 
 type queuedCommand struct {
 	cmd *redis.Command
-	// encoded is the command if it is not in the program, and for SELECT.
+	// encoded is the command if it is not in the program, and for SELECT and PUBLISH.
 	encoded   []byte
 	inProgram bool
+	// receivers is the count for a PUBLISH, from before it was sent.
+	receivers int64
 }
 
 type watchedKey struct {
@@ -125,7 +128,7 @@ func (c *conn) queue(cmd *redis.Command, args [][]byte) {
 	if q.inProgram {
 		tx.program.Commands = resp.AppendCommand(tx.program.Commands, args...)
 	}
-	if !q.inProgram || cmd.Name == "select" {
+	if !q.inProgram || cmd.Name == "select" || redisevents.Publishes(cmd) {
 		q.encoded = resp.AppendCommand(nil, args...)
 	}
 	tx.commands = append(tx.commands, q)
@@ -146,6 +149,9 @@ func exec(c *conn, _ [][]byte) error {
 	}
 	p := &tx.program
 	p.Database, p.Protocol, p.Atomic = c.db, c.protocol, true
+	for i, q := range tx.commands {
+		tx.commands[i].receivers = c.countReceivers(q.cmd, q.encoded)
+	}
 	reply := []byte("*0\r\n")
 	if len(p.Commands) > 0 || len(p.Watched) > 0 {
 		if err := c.do(p, func(raw []byte) error { reply = slices.Clone(raw); return nil }); err != nil {
@@ -171,7 +177,7 @@ func (c *conn) finishTransaction(commands []queuedCommand, replies []byte) {
 		case q.inProgram:
 			var reply []byte
 			reply, replies, _ = resp.Cut(replies) // the client has checked the framing
-			c.out.Buf = append(c.out.Buf, reply...)
+			c.appendReply(reply, q.cmd, q.encoded, q.receivers)
 			c.server.stats.called(q.cmd, 0, reply)
 			if args != nil && string(reply) == "+OK\r\n" {
 				db, _ := resp.ParseInt(args[1])
