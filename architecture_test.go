@@ -79,6 +79,7 @@ var mayImport = map[string][]string{
 	"cmd/ostraka/internal/redisport": {"cmd/ostraka/internal/redisevents", "server", "client", "shard", "proto"},
 	// An import from Redis is a client of both.
 	"cmd/ostraka/internal/migrate": {"client", "shard", "proto/rdb", "proto/redis", "proto/resp"},
+	"cmd/ostraka/internal/proxy":   {"client", "proto"},
 	// Its operator moves slots.
 	"bench/workload": {"client", "shard", "bench"},
 	// It echoes messages as KV carries them.

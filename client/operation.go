@@ -80,6 +80,8 @@ type Op struct {
 	message    *ostrakapb.Op
 	// header points to the header field of the request in message, which stays nil in a batch.
 	header **ostrakapb.Header
+	// setHeader takes its place where the request's type is not known.
+	setHeader func(*ostrakapb.Header)
 	// returnsValues: it is a write whose result has values.
 	returnsValues bool
 	// err is that of an invalid argument or option.
@@ -90,7 +92,11 @@ func (op *Op) bytes() int { return len(op.key) + len(op.value) + op.otherBytes }
 
 // payload turns the Op into a request of its own, with header h.
 func (op *Op) payload(h *ostrakapb.Header) keyPayload {
-	*op.header = h
+	if op.setHeader != nil {
+		op.setHeader(h)
+	} else {
+		*op.header = h
+	}
 	return keyPayload{op: op.operation, key: op.key, slot: shard.SlotOf(op.key), message: op.message, header: h,
 		headerField: op.header, bytes: op.bytes()}
 }

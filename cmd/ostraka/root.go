@@ -107,8 +107,8 @@ or 2GB.`,
 			root.AddCommand(c)
 		}
 	}
-	add(groupCluster, a.serverCommand(), a.devCommand(), a.clusterCommand(), a.pingCommand(), a.hotkeysCommand(),
-		a.doctorCommand(), a.backupCommand(), a.recoverCommand())
+	add(groupCluster, a.serverCommand(), a.devCommand(), a.proxyCommand(), a.clusterCommand(), a.pingCommand(),
+		a.hotkeysCommand(), a.doctorCommand(), a.backupCommand(), a.recoverCommand())
 	add(groupData, a.operationCommands()...)
 	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),

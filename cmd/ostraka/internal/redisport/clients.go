@@ -14,9 +14,10 @@ const (
 	// clientsMax bounds the users that are logged in at once. Each takes a connection to every node.
 	clientsMax    = 256
 	clientIdleMax = time.Minute
-	// retriesPerSecond lets all connections retry at once after a failover.
-	retriesPerSecond = 2 * DefaultConnectionsMax
 )
+
+// RetryBudget lets all connections that share a client retry at once after a failover.
+func RetryBudget() client.Option { return client.WithRetryBudget(2*DefaultConnectionsMax, 2*DefaultConnectionsMax) }
 
 const errTooManyUsers = resp.Error("ERR too many different users are logged in at this node")
 
@@ -53,8 +54,7 @@ func (s *Server) acquire(ctx context.Context, p server.Principal) (_ *client.Cli
 	defer shared.mu.Unlock()
 	if shared.client == nil {
 		shared.client, err = client.New(ctx, []string{server.Self}, client.WithDialer(s.front.Dial),
-			client.WithMetadata(s.front.Metadata(p)), client.WithTimeout(s.cfg.Timeout),
-			client.WithRetryBudget(retriesPerSecond, retriesPerSecond))
+			client.WithMetadata(s.front.Metadata(p)), client.WithTimeout(s.cfg.Timeout), RetryBudget())
 	}
 	if err != nil {
 		release()
