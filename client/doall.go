@@ -282,6 +282,7 @@ func (s *sequence) doAtomic(ctx context.Context) ([]byte, error) {
 // atomicGroup finds the one shard that an atomic program needs.
 func (s *sequence) atomicGroup(m *shard.Map) (g group, err error) {
 	db, placed, together := s.program.Database, false, true
+	g.slot = shard.SlotIn(db, nil)
 	need := func(slot shard.Slot) {
 		if !placed {
 			g.slot, placed = slot, true
@@ -301,16 +302,17 @@ func (s *sequence) atomicGroup(m *shard.Map) (g group, err error) {
 			for _, slot := range sp.slots(m, db) {
 				need(slot)
 			}
-		} else if slot, ok := c.Slot(db, s.args); ok {
+		} else if slot, ok := c.Slot(db, s.args); c.Group == "pubsub" { // any shard can publish
+			if !placed {
+				g.slot = slot
+			}
+		} else if ok {
 			need(slot)
 			together = together && !s.spansShards(m, c)
 		}
 	}
 	if !together {
 		return g, redis.ErrCrossSlot
-	}
-	if !placed {
-		g.slot = shard.SlotIn(db, nil)
 	}
 	return g, nil
 }

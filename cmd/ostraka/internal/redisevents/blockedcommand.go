@@ -142,12 +142,16 @@ type attempt struct {
 // run returns the command's reply, or nil if there is nothing to read. Keys of different shards are tried in order.
 func (a *attempt) run(ctx context.Context) (reply []byte, err error) {
 	a.drained = make([]bool, len(a.keys))
+	if cl := a.session.Client; a.destination != nil && a.session.Database == 0 &&
+		cl.ShardOf(shard.StoredKey(0, a.keys[0])) != cl.ShardOf(shard.StoredKey(0, a.destination)) {
+		return nil, redis.ErrCrossSlot // the shard would notice only once there is an element
+	}
 	for from, to := 0, 0; from < len(a.keys); from = to {
-		for to < len(a.keys) && a.shardOf(to) == a.shardOf(from) {
-			to++
-		}
+		to = a.endOfShard(from)
 		part, err := a.runOn(ctx, from, to)
 		switch {
+		case bytes.HasPrefix(part, []byte("-CROSSSLOT")) && a.endOfShard(from) < to: // a slot has just moved
+			to = from
 		case reply != nil && (err != nil || isError(part)):
 			return reply, nil // entries that a group has been handed must not be dropped
 		case err != nil:
@@ -162,8 +166,13 @@ func (a *attempt) run(ctx context.Context) (reply []byte, err error) {
 	return reply, nil
 }
 
-func (a *attempt) shardOf(i int) shard.ID {
-	return a.session.Client.ShardOf(shard.StoredKey(a.session.Database, a.keys[i]))
+// endOfShard returns the end of the consecutive keys, from one on, that one shard has.
+func (a *attempt) endOfShard(from int) (to int) {
+	m, db := a.session.Client.Map(), a.session.Database
+	id := m.ShardOf(shard.SlotIn(db, a.keys[from]))
+	for to = from + 1; to < len(a.keys) && m.ShardOf(shard.SlotIn(db, a.keys[to])) == id; to++ {
+	}
+	return to
 }
 
 // runOn runs the command on keys [from, to), which one shard has.
