@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	errNotPositive  = resp.Error("ERR value is out of range, must be positive")
-	errNumKeys      = resp.Error("ERR numkeys should be greater than 0")
-	errLimitBelow0  = resp.Error("ERR LIMIT can't be negative")
+	errNotPositive = resp.Error("ERR value is out of range, must be positive")
+	errNumKeys     = resp.Error("ERR numkeys should be greater than 0")
+	errLimitBelow0 = resp.Error("ERR LIMIT can't be negative")
 )
 
 // What a member costs beside its bytes and its page: to pass over it, and to hold it in memory or look it up.

@@ -106,7 +106,7 @@ type differStep struct {
 func (d *differ) round(g *generator, next func(g *generator) []string) error {
 	d.redis.do("hello", strconv.Itoa(int(d.shard.protocol)))
 	d.redis.do("flushall")
-	d.shard.offset += store.Time(time.Now().UnixMilli() - d.shard.now()) // so that absolute deadlines mean the same to both
+	d.shard.offset += store.Time(time.Now().UnixMilli() - d.shard.now()) // for absolute deadlines
 	d.add("set", stringKey, "text")
 	d.add("rpush", listKey, "element")
 	for g.step = range roundCommands {
@@ -243,8 +243,9 @@ func (d *differ) history(args []string) string {
 		}
 	}
 	var lines []string
+	isKey := func(arg string) bool { return slices.Contains(keys, arg) }
 	for _, step := range d.steps[:d.checked] {
-		if len(keys) == 0 || slices.ContainsFunc(step.args, func(arg string) bool { return slices.Contains(keys, arg) }) {
+		if len(keys) == 0 || slices.ContainsFunc(step.args, isKey) {
 			lines = append(lines, fmt.Sprintf("  %s -> %.80q", quoteCommand(step.args), step.got))
 		}
 	}

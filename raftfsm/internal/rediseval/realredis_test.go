@@ -34,7 +34,8 @@ func startRedis(t *testing.T) *realRedis {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "socket")
-	server := exec.CommandContext(t.Context(), binary, "--port", "0", "--unixsocket", socket, "--save", "", "--dir", dir)
+	server := exec.CommandContext(t.Context(), binary, "--port", "0", "--unixsocket", socket, "--save", "")
+	server.Dir = dir
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}

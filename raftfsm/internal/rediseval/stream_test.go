@@ -44,7 +44,8 @@ func (g streamGenerator) entryCommand() []string {
 	if !g.oneIn(3) {
 		id := g.pick(strconv.Itoa(g.step/20)+"-*", strconv.Itoa(g.step/20)+"-*", g.id())
 		options := g.pick(words(), words(), words(), words(), "nomkstream", g.maybe(g.trim()))
-		return []string{"xadd", g.key(), options, id, g.many(1, 3, func() string { return words(g.member(), g.value()) })}
+		fields := g.many(1, 3, func() string { return words(g.member(), g.value()) })
+		return []string{"xadd", g.key(), options, id, fields}
 	}
 	return g.oneOf(
 		[]string{"xlen", g.key()},
@@ -74,8 +75,8 @@ func (g streamGenerator) groupCommand() []string {
 			[]string{"xgroup", g.pick("destroy", "setid", "other"), g.key(), g.group()},
 		)
 	}
-	read := []string{"xreadgroup", "group", g.group(), g.consumer(), g.count(), g.maybe(g.pick("noack", words("block", "0"))),
-		"streams", g.streams(">")}
+	read := []string{"xreadgroup", "group", g.group(), g.consumer(), g.count(),
+		g.maybe(g.pick("noack", words("block", "0"))), "streams", g.streams(">")}
 	claim := words(g.key(), g.group(), g.consumer(), g.idle())
 	return g.oneOf(read, read,
 		[]string{"xack", g.key(), g.group(), g.ids()},
@@ -181,7 +182,8 @@ func TestPendingEntriesAge(t *testing.T) {
 		xpending s g - + 9 -> [["1-0" "b" 7 2] ["2-0" "a" 57 1]]
 		xclaim s g b 0 2 idle 1000 justid -> ["2-0"]
 		xpending s g (1-0 + 9 b -> [["2-0" "b" 1000 1]]
-		xinfo consumers s g -> [["name" "a" "pending" 0 "idle" 57 "inactive" 57] ["name" "b" "pending" 2 "idle" 0 "inactive" 0]]`)
+		xgroup delconsumer s g b -> 2
+		xinfo consumers s g -> [["name" "a" "pending" 0 "idle" 57 "inactive" 57]]`)
 }
 
 func TestEmptyGroupReadDoesNotWrite(t *testing.T) {
@@ -195,6 +197,13 @@ func TestEmptyGroupReadDoesNotWrite(t *testing.T) {
 		xack s g 1 -> 0
 		xtrim s maxlen 0 -> 0
 		keyversion s -> %s`, s.do("keyversion", "s")))
+}
+
+func TestScriptsMayNotBlockOnStreams(t *testing.T) {
+	err := newTestShard(t).do("eval", "return redis.pcall('xread', 'block', 0, 'streams', 's', '$')", "0").Err()
+	if err != resp.Error("ERR xread command is not allowed with BLOCK option from scripts") {
+		t.Errorf("got %v", err)
+	}
 }
 
 // An import rebuilds a stream with the commands of Redis's AOF rewrite.
@@ -222,7 +231,8 @@ func TestStreamCanBeRebuilt(t *testing.T) {
 		xgroup create never g 0 mkstream
 		xgroup destroy never g`, s.now()))
 	for original, rebuilt := range map[string]string{"a": "b", "never": "empty"} {
-		if want, got := s.do("xinfo", "stream", original, "full"), s.do("xinfo", "stream", rebuilt, "full"); !sameValue(got, want) {
+		want, got := s.do("xinfo", "stream", original, "full"), s.do("xinfo", "stream", rebuilt, "full")
+		if !sameValue(got, want) {
 			t.Errorf("rebuilt:  %s\noriginal: %s", got, want)
 		}
 	}
