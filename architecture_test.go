@@ -80,8 +80,8 @@ var mayImport = map[string][]string{
 	// An import from Redis is a client of both.
 	"cmd/ostraka/internal/migrate": {"client", "shard", "proto/rdb", "proto/redis", "proto/resp"},
 	"cmd/ostraka/internal/proxy":   {"client", "proto"},
-	// Its operator moves slots.
-	"bench/workload": {"client", "shard", "bench"},
+	// Its operator moves slots, and some of its clients speak RESP.
+	"bench/workload": {"client", "shard", "bench", "proto/resp"},
 	// It echoes messages as KV carries them.
 	"bench/internal/measure/single": {"client", "proto", "bench"},
 	// Real nodes and clients in virtual time.

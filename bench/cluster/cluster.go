@@ -14,7 +14,7 @@ import (
 )
 
 // Options describe a cluster: its Binary and Dir, and optionally Nodes (3), blank Spares, Shards, Replicas,
-// ServerArgs, HTTP listeners, the nodes' Hosts, and a command to Wrap each process in.
+// ServerArgs, HTTP and Redis listeners, the nodes' Hosts, and a command to Wrap each process in.
 type Options local.Options
 
 // Cluster is a set of processes that form one cluster.

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"crypto/tls"
+
 	"github.com/ostraka-db/ostraka/bench/internal/local"
 	"github.com/ostraka-db/ostraka/client"
 )
@@ -15,3 +17,6 @@ const (
 
 // ClientOptions returns what a client needs to connect as Root or LoadUser; nothing without Options.Secure.
 func (c *Cluster) ClientOptions(user string) []client.Option { return c.local().ClientOptions(user) }
+
+// ClientTLS returns what a client of the Redis ports needs to connect as Root or LoadUser; nil without Options.Secure.
+func (c *Cluster) ClientTLS(user string) (*tls.Config, error) { return c.local().ClientTLS(user) }

@@ -20,6 +20,9 @@ const (
 	checkEvery = 3
 	// convergeMax bounds how long replicas may take to be equal once nothing is written any more.
 	convergeMax = time.Minute
+	// releaseMax bounds how long a node may keep what its clients needed. The Redis ports keep a user's connections to
+	// the other nodes for a minute.
+	releaseMax = 90 * time.Second
 	// goroutinesMore and memoryMoreBytes are what a node may have more than before the load: connections of the status,
 	// pools, histories of changes. After minutes of overload it was up to 100 MiB, and what a fresh one takes differs
 	// by 60. While the clients are connected, their streams take clientGoroutines: a dozen each, most of them readers
@@ -141,7 +144,7 @@ func usageOf(ctx context.Context, p *cluster.Process) (u usage, err error) {
 // checkUsage waits until goroutines and memory are back: so many goroutines more are allowed.
 func (t *torture) checkUsage(ctx context.Context, before map[string]usage, goroutines int) error {
 	http.DefaultClient.CloseIdleConnections()
-	deadline := time.Now().Add(30 * time.Second)
+	deadline := time.Now().Add(releaseMax)
 	for {
 		now, err := t.usage(ctx)
 		if err != nil {

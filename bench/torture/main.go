@@ -75,6 +75,7 @@ func parse() (opts options, bad string, err error) {
 		"approximate limit on operations per second, which skips the fault overload; 0: none")
 	flag.BoolVar(&opts.leases, "lease-reads", false, "start the nodes with --lease-reads, and read registers by leases")
 	flag.BoolVar(&opts.secure, "secure", false, "run with TLS and users on")
+	flag.IntVar(&opts.redisWorkers, "redis-workers", 8, "number of clients of the Redis ports; 0: the ports are off")
 	flag.StringVar(&bad, "selftest", "",
 		`a known-bad build that must be caught, "good", or "all"; the binary needs -tags knownbad`)
 	flag.Int64Var(&opts.diskBytes, "disk-bytes", 512<<20, "size of each node's disk in bytes")

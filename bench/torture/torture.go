@@ -36,6 +36,8 @@ type options struct {
 	secure    bool     // TLS and users are on
 	rate      float64  // operations a second at most, about; 0: as many as the clients can
 	out       io.Writer
+
+	redisWorkers int // clients of the Redis ports
 }
 
 // torture is one run: a cluster, clients, and what is done to them.
@@ -123,6 +125,9 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 	if t.network != nil {
 		load.DialPinned = dialPinned
 	}
+	if load.Redis, err = t.redisLoad(); err != nil {
+		return nil, err
+	}
 	if opts.rate > 0 { // half of it are probes
 		load.Rate = opts.rate / 2
 		load.ProbeEvery = max(workload.ProbeEvery, time.Duration(float64(workload.Full.Probes)/load.Rate*float64(time.Second)))
@@ -153,6 +158,16 @@ func runTorture(ctx context.Context, opts options) (*result, error) {
 		moving: opts.moving, moves: t.operator.Moves(),
 		unknown: unknown, struck: t.struck, gaps: gaps, violations: t.violations, good: t.good}
 	return r, errors.Join(roundsErr, checkErr)
+}
+
+// redisLoad describes the clients of the Redis ports.
+func (t *torture) redisLoad() (cfg workload.RedisConfig, err error) {
+	cfg.Workers = t.opts.redisWorkers
+	for _, p := range t.cluster.Nodes() {
+		cfg.Plain, cfg.Cluster = append(cfg.Plain, p.RedisAddress), append(cfg.Cluster, p.RedisClusterAddress)
+	}
+	cfg.TLS, err = t.cluster.ClientTLS(cluster.LoadUser)
+	return cfg, err
 }
 
 // say prints a line of progress.
@@ -237,6 +252,9 @@ func (t *torture) startCluster(ctx context.Context) error {
 		ServerArgs: append([]string{"--pprof", "--max-memory", fmt.Sprintf("%dMiB", maxMemoryMiB)}, t.opts.server...), HTTP: true, Wrap: t.groups.Wrap}
 	if t.opts.leases {
 		opts.ServerArgs = append(opts.ServerArgs, "--lease-reads")
+	}
+	if opts.Redis = t.opts.redisWorkers > 0; opts.Redis && t.network != nil && !t.opts.secure {
+		opts.ServerArgs = append(opts.ServerArgs, "--redis-allow-anonymous") // the clients are not on a node's loopback
 	}
 	if t.network != nil {
 		opts.Wrap = func(node string) []string { return append(t.groups.Wrap(node), t.network.wrap(node)...) }

@@ -30,17 +30,29 @@ func registerKey(bank string) []byte { return []byte(bank + "register") }
 func (l *Load) transact(c *client.Client, id, _ int, random *rand.Rand) {
 	p := l.periods.enter()
 	defer l.periods.leave(p)
-	step := history.BankStep{Bank: p.bank(), Kind: history.BankKind(random.IntN(3)), From: random.IntN(history.BankAccounts), Amount: 1 + random.Int64N(100)}
-	step.To = (step.From + 1 + random.IntN(history.BankAccounts-1)) % history.BankAccounts
+	step := p.randomBankStep(random)
 	if random.IntN(10) == 0 {
 		l.failHalfWay(c, step)
 		return
 	}
 	step.Old, _ = strconv.ParseInt(p.lastOf(step.Bank), 10, 64) // of the register; none yet: 0
+	l.recordBatch(p, id, step, func(ctx context.Context) (history.BankSeen, error) { return doBatch(ctx, c, step) })
+}
+
+func (p *period) randomBankStep(random *rand.Rand) history.BankStep {
+	step := history.BankStep{Bank: p.bank(), Kind: history.BankKind(random.IntN(3)),
+		From: random.IntN(history.BankAccounts), Amount: 1 + random.Int64N(100)}
+	step.To = (step.From + 1 + random.IntN(history.BankAccounts-1)) % history.BankAccounts
+	return step
+}
+
+// recordBatch runs do, which carries out step, and adds it to the period's history.
+func (l *Load) recordBatch(p *period, id int, step history.BankStep,
+	do func(context.Context) (history.BankSeen, error)) {
 	var seen history.BankSeen
 	call := p.recorder.Now()
 	switch l.call(func(ctx context.Context) (err error) {
-		seen, err = doBatch(ctx, c, step)
+		seen, err = do(ctx)
 		return err
 	}) {
 	case acknowledged:

@@ -38,8 +38,12 @@ func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err er
 			return "", err
 		}
 	}
+	redis, err := l.checkCollections(ctx)
+	if err != nil {
+		return "", err
+	}
 	if !all {
-		return fmt.Sprintf("%d changes watched", changes), nil
+		return fmt.Sprintf("%d changes watched%s", changes, redis), nil
 	}
 	if err := l.uniques.checkScan(ctx, c, l.report); err != nil {
 		return "", err
@@ -53,11 +57,11 @@ func (l *Load) CheckContents(ctx context.Context, all bool) (read string, err er
 			}
 			joined.WriteString(value)
 		}
-		s.check(joined.String(), func(format string, args ...any) { l.report("%s: %s", s.key, fmt.Sprintf(format, args...)) })
+		s.check(joined.String(), l.reporter(s.key))
 	}
 	return fmt.Sprintf("%d acknowledged unique writes, %d counters and %d sets read back; %d scans complete; "+
-		"%d changes watched, watches restarted %d times",
-		len(l.uniques.acknowledged), len(l.counters), len(l.sets), l.Scans(), changes, anew), nil
+		"%d changes watched, watches restarted %d times%s",
+		len(l.uniques.acknowledged), len(l.counters), len(l.sets), l.Scans(), changes, anew, redis), nil
 }
 
 func (l *Load) checkCounter(ctx context.Context, c *client.Client, i int) error {
@@ -72,7 +76,7 @@ func (l *Load) checkCounter(ctx context.Context, c *client.Client, i int) error 
 			return nil
 		}
 	}
-	l.counters[i].check(sum, func(format string, args ...any) { l.report("counter %d: %s", i, fmt.Sprintf(format, args...)) })
+	l.counters[i].check(sum, l.reporter(fmt.Sprint("counter ", i)))
 	return nil
 }
 

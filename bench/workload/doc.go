@@ -19,6 +19,14 @@
 //	watches     of the unique keys and the sets: see watching
 //	probes      one key in many slots each, written all the time, to measure how long writes stand still
 //
+// With Config.Redis, more workers use the two Redis ports. They share the registers, counters and banks above, so
+// one history covers both protocols. Their swaps are Lua scripts, and their transfers use MULTI, WATCH or a script.
+// They also have:
+//
+//	queues      lists whose every element is popped or moved once, by blocking commands too
+//	a stream    whose ids never go back, and whose consumer group delivers each entry once and keeps it pending
+//	            until it is acknowledged
+//
 // An Operator changes the cluster meanwhile: its nodes, shards and replicas.
 //
 // A run is New, Begin, whatever is done to the cluster, with a Rest and CheckContents now and then, End, CheckContents, Close.

@@ -72,6 +72,8 @@ type Config struct {
 	// Faultless says that no faults are injected. Calls then get a long timeout, and one that fails is a violation, as is
 	// a watch that has to start again. Crowd.Pinned must be 0.
 	Faultless bool
+	// Redis adds clients of the Redis ports.
+	Redis RedisConfig
 }
 
 // addresses are those of all nodes that are or may become members.
@@ -88,6 +90,7 @@ type Load struct {
 	cfg     Config
 	clients []*client.Client
 	pinned  []*client.Client
+	redis   []*redisClient
 	report  func(format string, args ...any)
 
 	ctx     context.Context
@@ -114,6 +117,8 @@ type Load struct {
 	probes   *probes
 	rest     *rest
 	clocks   clockFaults
+	// collections is replaced while no worker is in a step.
+	collections *collections
 }
 
 const (
@@ -145,7 +150,7 @@ func New(ctx context.Context, cfg Config) (*Load, error) {
 		cfg.DialPinned = cfg.Dial
 	}
 	l := &Load{cfg: cfg, report: cfg.Report, periods: newPeriods(cfg.Report, cfg.Artefacts, cfg.ChecksLate), probes: newProbes(cfg.Crowd.Probes),
-		rest: newRest(), pace: rate.NewLimiter(rate.Inf, 1)}
+		rest: newRest(), collections: newCollections(0), pace: rate.NewLimiter(rate.Inf, 1)}
 	if cfg.Rate > 0 {
 		l.pace.SetLimit(rate.Limit(cfg.Rate))
 	}
@@ -222,6 +227,12 @@ func (l *Load) Begin() {
 	for range l.cfg.Crowd.Scans {
 		worker(l.scanWorker())
 	}
+	for i := range l.cfg.Redis.Workers {
+		r := newRedisClient(l.cfg.Redis, i, l.cfg.Dial)
+		l.redis = append(l.redis, r)
+		id := l.cfg.Crowd.workers() + 1 + l.cfg.Crowd.Pinned*len(l.pinned) + i
+		begin(id, nil, func(_ *client.Client, id, n int, random *rand.Rand) { l.redisStep(r, id, n, random) })
+	}
 	watching, unwatch := context.WithCancel(context.WithoutCancel(l.ctx))
 	l.unwatch = unwatch
 	for i, prefix := range watched {
@@ -255,6 +266,9 @@ func (l *Load) Close() {
 	l.periods.end()
 	for _, c := range append(l.clients, l.pinned...) {
 		c.Close()
+	}
+	for _, r := range l.redis {
+		r.close()
 	}
 }
 

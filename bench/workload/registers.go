@@ -14,11 +14,15 @@ import (
 	"github.com/ostraka-db/ostraka/client"
 )
 
+func (p *period) randomRegister(random *rand.Rand) string {
+	return fmt.Sprintf("register-%d-%d", p.number, random.IntN(registerKeys))
+}
+
 // register does one random operation on a key of the current period, or writes a unique key.
 func (l *Load) register(c *client.Client, id, n int, random *rand.Rand) {
 	p := l.periods.enter()
 	defer l.periods.leave(p)
-	key := fmt.Sprintf("register-%d-%d", p.number, random.IntN(registerKeys))
+	key := p.randomRegister(random)
 	value := fmt.Sprintf("%d.%d", id, n)
 	in := history.Input{Key: key}
 	var out history.Output
@@ -87,7 +91,7 @@ func (l *Load) register(c *client.Client, id, n int, random *rand.Rand) {
 func (l *Load) readPinned(c *client.Client, id, _ int, random *rand.Rand) {
 	p := l.periods.enter()
 	defer l.periods.leave(p)
-	in := history.Input{Kind: history.Read, Key: fmt.Sprintf("register-%d-%d", p.number, random.IntN(registerKeys))}
+	in := history.Input{Kind: history.Read, Key: p.randomRegister(random)}
 	var out history.Output
 	call := p.recorder.Now()
 	if l.callWithin(pinnedTimeout, func(ctx context.Context) error {

@@ -28,9 +28,7 @@ func (l *Load) count(c *client.Client, _, _ int, random *rand.Rand) {
 		got, err = c.Increment(ctx, counterKey(i), 1)
 		return err
 	})
-	l.counters[i].note(how, got.Value, func(format string, args ...any) {
-		l.report("counter %d: %s", i, fmt.Sprintf(format, args...))
-	})
+	l.counters[i].note(how, got.Value, l.reporter(fmt.Sprint("counter ", i)))
 }
 
 func (c *counter) note(how outcome, value int64, report func(string, ...any)) {

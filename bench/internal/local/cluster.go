@@ -38,9 +38,11 @@ type Options struct {
 	ServerArgs []string
 	// HTTP gives every node an HTTP listener.
 	HTTP bool
+	// Redis gives every node both Redis ports.
+	Redis bool
 	// Secure turns on TLS and, with the bootstrap, users. Clients need ClientOptions.
 	Secure bool
-	// Hosts are the nodes' IP addresses, on which they use the same two ports; nil: loopback, each with ports of its own.
+	// Hosts are the nodes' IP addresses, on which they use the same ports; nil: loopback, each with ports of its own.
 	Hosts []string
 	// Wrap returns a command that runs a node's process, such as one that puts it into a network namespace; it must
 	// become that process, since that is what is killed. nil: none.
@@ -102,10 +104,14 @@ func Blank(ctx context.Context, opts Options) (*Cluster, error) {
 	}
 	for i := range opts.Nodes + opts.Spares {
 		id := fmt.Sprintf("n%d", i+1)
-		p := &Process{ID: id, Address: addresses[2*i], Binary: opts.Binary, args: opts.ServerArgs, security: c.security,
+		own := addresses[i*opts.ports():]
+		p := &Process{ID: id, Address: own[0], Binary: opts.Binary, args: opts.ServerArgs, security: c.security,
 			DataDir: filepath.Join(opts.Dir, id), LogPath: filepath.Join(opts.Dir, id+".log")}
 		if opts.HTTP {
-			p.HTTPAddress = addresses[2*i+1]
+			p.HTTPAddress = own[1]
+		}
+		if opts.Redis {
+			p.RedisAddress, p.RedisClusterAddress = own[2], own[3]
 		}
 		if opts.Wrap != nil {
 			p.wrap = opts.Wrap(id)
@@ -123,20 +129,30 @@ func Blank(ctx context.Context, opts Options) (*Cluster, error) {
 	return c, nil
 }
 
-// hostPort is the port of nodes that have a host of their own; the next one is that of HTTP.
+// hostPort is the port of nodes that have a host of their own; their other ports follow it.
 const hostPort = 7400
 
-// addresses returns two for each node.
+// ports returns how many ports a node has: gRPC, HTTP, and perhaps the two of Redis.
+func (o *Options) ports() int {
+	if o.Redis {
+		return 4
+	}
+	return 2
+}
+
+// addresses returns those of all ports of each node in turn.
 func (o *Options) addresses() ([]string, error) {
 	if o.Hosts == nil {
-		return FreeAddresses(2 * (o.Nodes + o.Spares))
+		return FreeAddresses(o.ports() * (o.Nodes + o.Spares))
 	}
 	if len(o.Hosts) != o.Nodes+o.Spares {
 		return nil, fmt.Errorf("%d hosts for %d nodes", len(o.Hosts), o.Nodes+o.Spares)
 	}
 	var addresses []string
 	for _, host := range o.Hosts {
-		addresses = append(addresses, fmt.Sprintf("%s:%d", host, hostPort), fmt.Sprintf("%s:%d", host, hostPort+1))
+		for i := range o.ports() {
+			addresses = append(addresses, fmt.Sprintf("%s:%d", host, hostPort+i))
+		}
 	}
 	return addresses, nil
 }

@@ -26,6 +26,8 @@ type Process struct {
 	HTTPAddress string
 	// Peers is given as --peers where it is set.
 	Peers string
+	// RedisAddress and RedisClusterAddress are empty without Options.Redis.
+	RedisAddress, RedisClusterAddress string
 
 	args     []string
 	wrap     []string // see Options.Wrap
@@ -51,6 +53,9 @@ func (p *Process) Start() error {
 	args := []string{"server", "--id", p.ID, "--data-dir", p.DataDir, "--listen", p.Address}
 	if p.HTTPAddress != "" {
 		args = append(args, "--http-listen", p.HTTPAddress)
+	}
+	if p.RedisAddress != "" {
+		args = append(args, "--redis-listen", p.RedisAddress, "--redis-cluster-listen", p.RedisClusterAddress)
 	}
 	if p.Peers != "" {
 		args = append(args, "--peers", p.Peers)

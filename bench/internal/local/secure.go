@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -60,6 +61,18 @@ func (c *Cluster) ClientOptions(user string) []client.Option {
 		return nil
 	}
 	return []client.Option{client.WithCertsDir(string(c.security.dir), user)}
+}
+
+// ClientTLS is ClientOptions for other protocols: it presents the user's certificate. It is nil without Options.Secure.
+func (c *Cluster) ClientTLS(user string) (*tls.Config, error) {
+	if c.security == nil {
+		return nil, nil
+	}
+	pair, err := certs.OpenClient(c.security.dir.Client(user))
+	if err != nil {
+		return nil, err
+	}
+	return pair.Bundle().ClientConfig(), nil
 }
 
 // ClientArgs is ClientOptions for the command line.
