@@ -97,16 +97,19 @@ func (c *call) runScript(s *script.Script, keyCount int) error {
 type scriptHost struct{ *call }
 
 func (h scriptHost) Call(protocol resp.Protocol, args [][]byte) []byte {
+	const notFromScript = "-ERR This Redis command is not allowed from script\r\n"
 	command, err := redis.Lookup(args)
 	switch {
 	case err != nil && strings.HasPrefix(err.Error(), "ERR wrong number"):
 		return []byte("-ERR Wrong number of args calling Redis command from script\r\n")
+	case err != nil && is(args[0], "cluster"): // what the table lacks of it, such as RESET, Redis refuses too
+		return []byte(notFromScript)
 	case err != nil || command.Is(redis.Internal):
 		return []byte("-ERR Unknown Redis command called from script\r\n")
 	case command.Name == "wait": // no replica has the script's writes yet
 		return []byte(":0\r\n")
 	case command.Is(redis.NoScript) || command.Is(redis.Local) && !command.Is(redis.Evaluated):
-		return []byte("-ERR This Redis command is not allowed from script\r\n")
+		return []byte(notFromScript)
 	case !h.permits(command, args):
 		return []byte("-ERR ACL failure in script: No permissions to access a key\r\n")
 	}
