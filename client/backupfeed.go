@@ -23,7 +23,7 @@ type BackupFeed struct {
 
 // BackupFeed starts a feed after a token, or now if that is empty. The caller must close it. Errors: as [Client.Watch].
 func (c *Client) BackupFeed(ctx context.Context, from Token) (*BackupFeed, error) {
-	opts := []WatchOption{Buffer(backupFeedBuffer)}
+	opts := []WatchOption{Buffer(backupFeedBuffer), func(o *watchOptions) { o.stored = true }}
 	if from != "" {
 		opts = append(opts, From(from))
 	}
@@ -52,6 +52,9 @@ func (f *BackupFeed) Next() ([]*ostrakapb.BackupRecord, error) {
 		if earlier := f.partial[id]; len(earlier) > 0 {
 			r.TimeMs = earlier[0].TimeMs // the shard's offset may have changed in between
 		}
+		if c.GetType() != "" {
+			r.Type = ostrakapb.ValueType_VALUE_TYPE_HEAD
+		}
 		if c.GetTtlMs() != 0 {
 			r.DeadlineMs = r.TimeMs + c.GetTtlMs()
 		}
@@ -62,9 +65,16 @@ func (f *BackupFeed) Next() ([]*ostrakapb.BackupRecord, error) {
 		}
 		if at == ostrakapb.AfterVersion(at.Version) {
 			delete(f.partial, id)
-			return records, nil
+			if records = slices.DeleteFunc(records, isTransient); len(records) > 0 {
+				return records, nil
+			}
 		}
 	}
+}
+
+// isTransient reports whether backups leave a change out: it is about an event, a message, a script or the like.
+func isTransient(r *ostrakapb.BackupRecord) bool {
+	return !shard.IsUserKey(r.Key) && shard.PagesOf(r.Key) == nil
 }
 
 func (f *BackupFeed) cut() watchCut {

@@ -18,9 +18,13 @@ type RestoreItem struct {
 	// Deadline is when the key expires; zero if it does not, or if it is attached to Lease.
 	Deadline time.Time
 	Lease    []byte
+	// Head means that Value is the head of a collection. Its pages are items of their own, for which [shard.PagesOf]
+	// gives a prefix, and must be restored by an earlier call. A later call must restore that prefix as a key, which
+	// frees the pages if the head was left out.
+	Head bool
 }
 
-// RestoreCounts says what became of the items of [Client.Restore].
+// RestoreCounts says what became of the items of [Client.Restore], other than pages.
 type RestoreCounts struct {
 	Restored uint64 `json:"restored"`
 	// Expired were left out because their deadline has passed or their lease is gone.
@@ -73,6 +77,7 @@ func (c *Client) Restore(ctx context.Context, floor uint64, items []RestoreItem)
 			counts.Expired++
 		case p.err != nil:
 			return fmt.Errorf("key %.80q: %w", items[p.index].Key, p.err)
+		case !shard.IsUserKey(items[p.index].Key):
 		case r.GetNewer():
 			counts.Newer++
 		default:
@@ -92,13 +97,17 @@ func (c *Client) restore(ctx context.Context, floor uint64, items []RestoreItem,
 	defer m.release()
 	for _, item := range items {
 		req := &ostrakapb.RestoreRequest{Key: item.Key, Value: item.Value, Version: item.Version, Lease: item.Lease,
-			Floor: floor}
+			Floor: floor, Head: item.Head}
 		if !item.Deadline.IsZero() {
 			req.DeadlineMs = max(item.Deadline.UnixMilli(), 1)
 		}
-		m.add(&Op{operation: restoreOp, key: item.Key, value: item.Value, otherBytes: len(item.Lease),
-			header: &req.Header, message: &ostrakapb.Op{Op: &ostrakapb.Op_Restore{Restore: req}}},
-			new(ostrakapb.Header))
+		op := Op{operation: restoreOp, key: item.Key, value: item.Value, otherBytes: len(item.Lease),
+			header: &req.Header, message: &ostrakapb.Op{Op: &ostrakapb.Op_Restore{Restore: req}}}
+		if item.Head || shard.IsReserved(item.Key) { // the limits on users' keys and values do not apply
+			op.key, op.value = shard.SlotKey(shard.SlotOf(item.Key)), nil
+			op.otherBytes += len(item.Key) + len(item.Value)
+		}
+		m.add(&op, new(ostrakapb.Header))
 	}
 	m.run(ctx)
 	for i := range m.parts {

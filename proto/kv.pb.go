@@ -1762,7 +1762,8 @@ type RestoreRequest struct {
 	Lease []byte `protobuf:"bytes,6,opt,name=lease,proto3" json:"lease,omitempty"`
 	// The shard's write counter is raised to this, at most 2^62. Use the same for all keys of one restore.
 	Floor uint64 `protobuf:"varint,7,opt,name=floor,proto3" json:"floor,omitempty"`
-	// The value is the head of a collection: its record has VALUE_TYPE_HEAD.
+	// The value is the head of a collection: its record has VALUE_TYPE_HEAD. Restore its pages first. Afterwards restore
+	// the prefix of their keys, without a value: that frees them if the head was left out.
 	Head          bool `protobuf:"varint,8,opt,name=head,proto3" json:"head,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

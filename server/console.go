@@ -10,7 +10,8 @@ import (
 // withConsole adds the console to the other pages of the HTTP port. The gRPC services must exist.
 func (n *Node) withConsole(pages http.Handler) http.Handler {
 	c := console.New(console.Config{
-		Node: n.NodeID(), Admin: n.admin, KV: n.kv, Guard: n.access.guard, Status: explainer{n}.status,
+		Node: n.NodeID(), Admin: n.admin, KV: n.kv, Commands: n.kv.Commands(), Guard: n.access.guard,
+		Status:   explainer{n}.status,
 		Identify: func(r *http.Request) (*auth.Identity, error) { return n.access.admitHTTP(r, auth.User) },
 		Hosts: func() []string {
 			advertised, _ := n.Address(n.NodeID())

@@ -57,6 +57,22 @@ func KindOf(key []byte) Kind {
 	return Kind(key[len(ReservedPrefix)])
 }
 
+// IsUserKey reports whether a stored key is an application's, in any database that it can select.
+func IsUserKey(stored []byte) bool {
+	db, _, ok := SplitStoredKey(stored)
+	return ok && db < Databases
+}
+
+// PagesOf returns the prefix that a page's key shares with the other pages of its collection, and nil for any other
+// key. The prefix is itself no page's key.
+func PagesOf(key []byte) []byte {
+	const prefixBytes, numberBytes = len(ReservedPrefix) + 1 + 16, 4
+	if KindOf(key) != KindPage || len(key) != prefixBytes+numberBytes {
+		return nil
+	}
+	return key[:prefixBytes:prefixBytes]
+}
+
 // tags holds for each slot the first hash tag of two bytes, neither a brace, that hashes to it.
 var tags = sync.OnceValue(func() *[SlotCount][tagBytes]byte {
 	all := new([SlotCount][tagBytes]byte)

@@ -12,7 +12,7 @@ type BackupItem struct {
 	// Floor is the same for all items of one restore, and is no lower than any version that existed when it began.
 	// The write counter is raised to it. So a key with a higher version was written since, and is left alone.
 	Floor Version
-	// Typed means that the value is a Head. Such an item is written even if it has expired, so that its pages are freed.
+	// Typed means that the value is a Head. Its pages must be restored first; see restorepages.go.
 	Typed bool
 }
 
@@ -51,9 +51,20 @@ func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outc
 	switch {
 	case item.Version == 0:
 		return StatusOK
-	case item.ExpiresAt != 0 && item.ExpiresAt <= s.time && !item.Typed:
+	case item.ExpiresAt != 0 && item.ExpiresAt <= s.time:
 		return StatusNotFound
-	case current.versionOrZero() > item.Floor:
+	}
+	if claim := claimOf(op); claim != nil {
+		return s.restorePaged(slot, op, claim, current, func() Status {
+			return s.restoreItem(t, slot, hash, op, o, held, current)
+		})
+	}
+	return s.restoreItem(t, slot, hash, op, o, held, current)
+}
+
+func (s *Store) restoreItem(t *table, slot uint16, hash uint64, op *Op, o *outcome, held, current *record) Status {
+	item := op.Backup
+	if current.versionOrZero() > item.Floor {
 		return StatusConditionNotMet
 	}
 	if status := s.admitsWrite(t, slot, op, o, held, current); status != StatusOK {
@@ -70,10 +81,7 @@ func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outc
 	cell := s.compose(held, &next, nil)
 	checksum, heldChecksum := next.checksum(), held.checksumOrZero()
 
-	// A change's position is its key's version, which this one's is not. Watches learn that they have missed changes.
-	if s.history != nil {
-		s.history.Reset(behindVersion(s.version + 1))
-	}
+	s.breakHistory() // a change's position is its key's version, which this one's is not
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.handOverLocked(t, slot, next.version)
@@ -82,4 +90,11 @@ func (s *Store) applyRestore(t *table, slot uint16, hash uint64, op *Op, o *outc
 	s.replaceLocked(t, hash, held, &next, cell, heldChecksum, checksum)
 	s.compactLocked()
 	return StatusOK
+}
+
+// breakHistory tells watches that they have missed the change at the next version.
+func (s *Store) breakHistory() {
+	if s.history != nil {
+		s.history.Reset(behindVersion(s.version + 1))
+	}
 }

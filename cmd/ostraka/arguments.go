@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/ostraka-db/ostraka/proto/redis"
 )
 
 const unlimited = math.MaxInt
@@ -44,6 +46,9 @@ func noSuchCommand(cmd *cobra.Command, args []string) error {
 	}
 	if instead, ok := equivalents[strings.ToLower(args[0])]; ok && !cmd.HasParent() {
 		return fmt.Errorf("unknown command %q: use `%s`", args[0], instead)
+	}
+	if c := redis.Named(strings.ToLower(args[0])); c != nil && !c.Is(redis.Local|redis.Internal) && !cmd.HasParent() {
+		return fmt.Errorf("unknown command %q: use `do %s …`", args[0], c.Name)
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	if alike := cmd.SuggestionsFor(args[0]); len(alike) > 0 {

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // keyValue is what commands need of a cluster: a *client.Client, or a test's stand-in.
@@ -25,6 +27,8 @@ type keyValue interface {
 	Scan(ctx context.Context, keys client.KeyRange, opts ...client.ScanOption) iter.Seq2[client.Item, error]
 	Watch(ctx context.Context, keys client.KeyRange, opts ...client.WatchOption) (changes, error)
 	Lock(ctx context.Context, name []byte, ttl time.Duration) (lock, error)
+	Run(ctx context.Context, slot shard.Slot, p *redis.Program, opts ...client.ReadOption) ([]byte, error)
+	DoAll(ctx context.Context, p *redis.Program, reply func(raw []byte, err error))
 	TokenOf(key []byte, version uint64) client.ReadToken
 	ClusterID() string
 	Close() error

@@ -73,6 +73,7 @@ var exits = []struct {
 		"create the lease with `ostraka set LEASE VALUE --ttl 30s`, with the same {tag} as the key"},
 	{client.ErrLimit, exitError, "some limits are settings, such as --value-bytes-max: see `ostraka server --help`"},
 	{client.ErrNotInteger, exitError, "incr needs a value that is a decimal number; `ostraka get` shows it"},
+	{client.ErrWrongType, exitError, "use `ostraka do`: `ostraka do type KEY` says what the key holds"},
 	{client.ErrOverflow, exitError, "counters go from -9223372036854775808 to 9223372036854775807"},
 	{client.ErrCrossSlot, exitUsage, "give the keys the same {tag}, as in {order-7}total and {order-7}items"},
 	{client.ErrUnsupported, exitError, "run the same build on all nodes, then `ostraka cluster upgrade`"},

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/collections"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
 )
 
@@ -26,6 +28,9 @@ ttl_ms and lease. import reads the output back exactly.
 Bytes that are not UTF-8 go into key_base64, value_base64 and lease_base64. In CSV and TSV so does text that a
 spreadsheet could run as a formula: text that begins with =, +, -, @, a tab or a carriage return. Negative numbers stay
 as they are.
+
+JSON lines also hold collections, each as a head line and lines of members. Without PREFIX, the keys of Redis databases
+1 to 15 follow. Both are read page by page, not from the snapshot. CSV and TSV hold only the strings of database 0.
 
 Each shard is read from a snapshot taken at the start. For that a node keeps overwritten values for up to an hour and up
 to a quarter of the shard's size; beyond that, export fails with exit code 5. --live needs no snapshot, and still writes
@@ -52,7 +57,8 @@ every key that exists throughout exactly once. Continue an interrupted export wi
 			options = append(options, client.Consistent())
 		}
 		return func(ctx context.Context, kv keyValue) error {
-			err := a.export(ctx, kv, f, keys, options)
+			reads, _ := r.options() // scanOf has checked them
+			err := a.export(ctx, kv, f, keys, options, reads)
 			if errors.Is(err, client.ErrUnsupported) && !live {
 				err = fmt.Errorf("the nodes' version does not support snapshot scans; use --live: %w", err)
 			}
@@ -61,31 +67,78 @@ every key that exists throughout exactly once. Continue an interrupted export wi
 	})
 }
 
-func (a *app) export(
-	ctx context.Context, kv keyValue, f records.Format, keys client.KeyRange, options []client.ScanOption,
-) error {
-	writer := records.NewWriter(a.out, f)
-	shown := a.newProgress("exporting", -1)
-	defer shown.end()
-	var bytes, count int64
-	for item, err := range kv.Scan(ctx, keys, options...) {
-		if err != nil {
-			// Flush what was read, so that the output's last key is the one for --after.
-			return errors.Join(err, cutOff(writer.Flush()))
-		}
-		r := records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease}
-		if err := writer.Write(r); err != nil {
-			return cutOff(err)
-		}
-		bytes += int64(len(item.Key) + len(item.Value))
-		if count++; count%1000 == 0 {
-			shown.at(bytes, count)
+// exportRun is one run of export.
+type exportRun struct {
+	a      *app
+	format records.Format
+	writer *records.Writer
+	redis  collections.Exporter
+	shown  *progress
+	// count and bytes are of what was written. leftOut counts the collections that the format cannot hold.
+	count, bytes, leftOut int64
+}
+
+func (a *app) export(ctx context.Context, kv keyValue, f records.Format, keys client.KeyRange,
+	options []client.ScanOption, reads []client.ReadOption) error {
+	run := &exportRun{a: a, format: f, writer: records.NewWriter(a.out, f), shown: a.newProgress("exporting", -1)}
+	defer run.shown.end()
+	run.redis = collections.Exporter{Cluster: kv, Options: reads, Write: run.write, Changed: run.changed}
+	err := run.scan(ctx, kv.Scan(ctx, keys, options...))
+	if err == nil && f == records.JSONLines && len(keys.Start) == 0 {
+		if err = run.redis.Databases(ctx); errors.Is(err, client.ErrUnsupported) { // the cluster has none
+			err = nil
 		}
 	}
-	if hint := globHint(keys.Start, "export"); count == 0 && hint != "" {
+	// Flush what was read, so that the output's last key is the one for --after.
+	if flushErr := run.writer.Flush(); !errors.Is(err, flushErr) {
+		err = errors.Join(err, cutOff(flushErr))
+	}
+	if hint := globHint(keys.Start, "export"); err == nil && run.count+run.leftOut == 0 && hint != "" {
 		a.say("no key begins with %s; %s", printable(keys.Start), hint)
 	}
-	return cutOff(writer.Flush())
+	if err == nil && run.leftOut > 0 {
+		return hintedError{fmt.Errorf("left out %s", counted(int(run.leftOut), "collection")),
+			"only --format jsonl holds collections"}
+	}
+	return err
+}
+
+func (run *exportRun) scan(ctx context.Context, items iter.Seq2[client.Item, error]) error {
+	for item, err := range items {
+		r := records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL, Lease: item.Lease,
+			Type: item.Type, Length: item.Length}
+		switch {
+		case err != nil:
+		case r.Type == "":
+			err = run.write(r)
+		case run.format != records.JSONLines:
+			run.leftOut++
+		default:
+			if err = run.redis.Collection(ctx, r); err != nil {
+				err = hintedError{about(r.Key, err), "this collection is incomplete: continue --after the key before it"}
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (run *exportRun) write(r records.Record) error {
+	run.bytes += int64(len(r.Key) + len(r.Value))
+	for _, member := range r.Members {
+		run.bytes += int64(len(member))
+	}
+	if run.count++; run.count%1000 == 0 {
+		run.shown.at(run.bytes, run.count)
+	}
+	return cutOff(run.writer.Write(r))
+}
+
+func (run *exportRun) changed(key []byte) {
+	run.shown.end() // the next update draws the bar again
+	run.a.say("warning: %s changed while it was read, so its export may mix several states", printable(key))
 }
 
 // cutOff adds advice to a write error: appending to a partial line would turn it into a different record.

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // fakeCluster is a keyValue in memory. Options of writes cannot be looked into: it counts them.
@@ -128,6 +130,16 @@ func (f *fakeCluster) MultiGet(ctx context.Context, keys [][]byte, _ ...client.R
 		results[i].Value, results[i].Err = f.Get(ctx, key)
 	}
 	return results
+}
+
+func (f *fakeCluster) Run(context.Context, shard.Slot, *redis.Program, ...client.ReadOption) ([]byte, error) {
+	return nil, client.ErrUnsupported
+}
+
+func (f *fakeCluster) DoAll(_ context.Context, p *redis.Program, reply func([]byte, error)) {
+	for range p.All() {
+		reply(nil, client.ErrUnsupported)
+	}
 }
 
 func (f *fakeCluster) MultiSet(_ context.Context, items []client.SetItem) []error {

@@ -43,6 +43,11 @@ func (a *app) getCommand(cmd *cobra.Command) *cobra.Command {
 
 func (a *app) get(ctx context.Context, kv keyValue, keys [][]byte, options []client.ReadOption, asJSON bool) error {
 	v, err := kv.Get(ctx, keys[0], options...)
+	if errors.Is(err, client.ErrWrongType) {
+		if info, _ := kv.TTL(ctx, keys[0], options...); info.Type != "" {
+			err = hintedError{err, fmt.Sprintf("read the %s with `ostraka do %s`", info.Type, howToRead(info.Type, keys[0]))}
+		}
+	}
 	switch {
 	case err != nil:
 		return about(keys[0], err)
@@ -98,8 +103,8 @@ func (a *app) ttlCommand() *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:   "ttl KEY",
 		Short: "Print a key's remaining time to live",
-		Long: `Prints the time until the key expires, or "none". --json adds its version and size. Exits with 3 if
-the key does not exist.`,
+		Long: `Prints the time until the key expires, or "none". --json adds its version and size, or a collection's
+type and length. Exits with 3 if the key does not exist.`,
 		Example: "  ostraka ttl session\n  ostraka ttl session --json",
 		Args:    argumentCount(1, 1),
 	}, a.ttl)
@@ -117,8 +122,10 @@ func (a *app) ttl(ctx context.Context, kv keyValue, keys [][]byte, options []cli
 		TTLMillis  int64            `json:"ttl_ms,omitempty"`
 		Version    uint64           `json:"version"`
 		ValueBytes int64            `json:"value_bytes"`
+		Type       string           `json:"type,omitempty"`
+		Length     int64            `json:"length,omitempty"`
 		Token      client.ReadToken `json:"token,omitempty"`
-	}{info.TTL.Milliseconds(), info.Version, info.Size, info.Token()})
+	}{info.TTL.Milliseconds(), info.Version, info.Size, info.Type, info.Length, info.Token()})
 }
 
 func (a *app) existsCommand() *cobra.Command {

@@ -110,7 +110,7 @@ or 2GB.`,
 	add(groupCluster, a.serverCommand(), a.devCommand(), a.proxyCommand(), a.clusterCommand(), a.pingCommand(),
 		a.hotkeysCommand(), a.doctorCommand(), a.backupCommand(), a.recoverCommand())
 	add(groupData, a.operationCommands()...)
-	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(),
+	add(groupData, a.mgetCommand(), a.msetCommand(), a.existsCommand(), a.ttlCommand(), a.batchCommand(), a.doCommand(),
 		a.scanCommand(), a.keysCommand(), a.watchCommand(), a.lockCommand(), a.importCommand(), a.exportCommand(),
 		a.replCommand())
 	add(groupAccess, a.userCommand(), a.roleCommand(), a.authCommand())

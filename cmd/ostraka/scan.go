@@ -24,7 +24,7 @@ func (a *app) scanCommand() *cobra.Command {
 		Short: "Print keys with a prefix and their values, in order",
 		Long: `Prints the keys that begin with PREFIX, or all keys, in byte order: a line "key<TAB>value" each, or a
 JSON line with --json. Keys and values with unprintable characters are quoted. PREFIX has no wildcards; "ostraka
-keys" takes a pattern.
+keys" takes a pattern. A collection is shown by its type and length, as in "(hash of 3)".
 
 A scan is not a snapshot, but a key that exists throughout is printed exactly once. With --consistent each shard is
 read from one snapshot; if that expires before the scan ends, the exit code is 5.`,
@@ -153,7 +153,7 @@ func printScanned(out *bufio.Writer, asJSON, keysOnly bool, item client.Item) er
 	switch {
 	case asJSON:
 		line := newStateLine(records.Record{Key: item.Key, Value: item.Value, Version: item.Version, TTL: item.TTL,
-			Lease: item.Lease}, item.State)
+			Lease: item.Lease, Type: item.Type, Length: item.Length}, item.State)
 		if keysOnly {
 			line.Value, line.ValueBase64 = nil, nil
 		}
@@ -161,6 +161,8 @@ func printScanned(out *bufio.Writer, asJSON, keysOnly bool, item client.Item) er
 	case keysOnly:
 		_, err := fmt.Fprintln(out, printable(item.Key))
 		return err
+	case item.Type != "":
+		item.Value = []byte(describeCollection(item.Type, item.Length))
 	}
 	return printItem(out, false, item.Key, client.Value{Value: item.Value})
 }

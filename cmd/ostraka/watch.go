@@ -161,6 +161,7 @@ type changeLine struct {
 	KeyBase64      *string      `json:"key_base64,omitempty"`
 	Value          *string      `json:"value,omitempty"`
 	ValueBase64    *string      `json:"value_base64,omitempty"`
+	Type           string       `json:"type,omitempty"`
 	Version        uint64       `json:"version"`
 	TimeMillis     int64        `json:"time_ms"`
 	TTLMillis      int64        `json:"ttl_ms,omitempty"`
@@ -177,7 +178,7 @@ func (p changePrinter) print(c client.Change, token client.Token) error {
 	line := changeLine{Change: c.Kind.String(), Version: c.Version, TimeMillis: c.Time.UnixMilli(),
 		TTLMillis: c.TTL.Milliseconds(), Token: token}
 	line.Key, line.KeyBase64 = records.PlainOrCoded(c.Key)
-	if c.Kind == client.ChangeSet {
+	if line.Type = c.Type; c.Kind == client.ChangeSet && c.Type == "" {
 		line.Value, line.ValueBase64 = records.PlainOrCoded(c.Value)
 	}
 	if c.Previous != nil {
@@ -192,7 +193,9 @@ func (p changePrinter) print(c client.Change, token client.Token) error {
 // printText prints a line of "kind<TAB>key", the value of a set, and with previous the value before, or "-" for none.
 func (p changePrinter) printText(c client.Change) error {
 	line := c.Kind.String() + "\t" + printable(c.Key)
-	if c.Kind == client.ChangeSet {
+	if c.Type != "" {
+		line += "\t(" + c.Type + ")"
+	} else if c.Kind == client.ChangeSet {
 		line += "\t" + printable(c.Value)
 	}
 	if p.previous {

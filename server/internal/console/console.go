@@ -7,7 +7,7 @@
 //	/console/api/slots     size and use of the slots
 //	/console/api/hotkeys   the hottest and largest keys that the caller may read
 //	/console/api/keys      POST: one page of keys
-//	/console/api/value     POST: one key's value
+//	/console/api/value     POST: one key's value, or a collection's first members
 //
 // The API is private to the page. Keys travel in the bodies of requests, which keeps them out of proxies' logs.
 //
@@ -61,15 +61,22 @@ type Admin interface {
 // KV is the part of the KV service that the console uses. It authorizes the identity in the context.
 type KV interface {
 	Get(context.Context, *pb.GetRequest) (*pb.GetResponse, error)
+	TTL(context.Context, *pb.TTLRequest) (*pb.TTLResponse, error)
 	Scan(context.Context, *pb.ScanRequest) (*pb.ScanResponse, error)
+}
+
+// Commands is the same of the Commands service.
+type Commands interface {
+	Query(context.Context, *pb.QueryRequest) (*pb.QueryResponse, error)
 }
 
 // Config holds the parts of a Console. All are required.
 type Config struct {
-	Node  shard.NodeID
-	Admin Admin
-	KV    KV
-	Guard *auth.Guard
+	Node     shard.NodeID
+	Admin    Admin
+	KV       KV
+	Commands Commands
+	Guard    *auth.Guard
 	// Identify returns who makes a request, by its certificate or its Basic credentials, whose password it checks.
 	Identify func(*http.Request) (*auth.Identity, error)
 	// Status gives an error its gRPC status.

@@ -87,12 +87,25 @@ type valueView struct {
 	Slot    shard.Slot `json:"slot"`
 	TTLMs   int64      `json:"ttlMs"`
 	Leased  bool       `json:"leased"`
+	// Collection stands in for Value and Size.
+	Collection *collectionView `json:"collection,omitempty"`
 }
 
 func (c *Console) serveValue(r *request) (*document, error) {
 	q, err := decodeQuery(r.Body)
 	if err != nil {
 		return nil, err
+	}
+	info, err := c.cfg.KV.TTL(r.Context(), &pb.TTLRequest{Key: q.Key})
+	if err != nil {
+		return nil, err
+	}
+	if info.GetType() != "" {
+		v := valueView{Found: true, Version: info.GetVersion(), Slot: shard.SlotOf(q.Key), TTLMs: info.GetTtlMs()}
+		if v.Collection, err = c.viewCollection(r, q.Key, info); err != nil {
+			return nil, err
+		}
+		return newJSON(v)
 	}
 	got, err := c.cfg.KV.Get(r.Context(), &pb.GetRequest{Key: q.Key})
 	if err != nil {

@@ -119,8 +119,11 @@ type request struct {
 
 	write       *raftfsm.Write
 	openSession bool
-	query       *Read // if it is a ReadQuery
 	watch       *watch.Spec
+
+	// query is set for a read that runs program. prepare fills in the rights for it.
+	query           bool
+	program, rights []byte
 }
 
 // prepare runs every step that comes before a request is submitted or read.
@@ -141,8 +144,8 @@ func (c *Call) prepare(r *request) (target, error) {
 // check authorizes and validates a request. For a program both take one pass over its commands.
 func (c *Call) check(r *request) error {
 	switch {
-	case r.query != nil:
-		return c.checkQuery(r.query)
+	case r.query:
+		return c.checkQuery(r)
 	case r.write != nil && r.write.Op.Kind == store.OpRun:
 		return c.checkRun(&r.write.Op)
 	}

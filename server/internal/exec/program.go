@@ -57,8 +57,8 @@ func (c *Call) checkRun(op *store.Op) error {
 	return op.Validate()
 }
 
-func (c *Call) checkQuery(r *Read) error {
-	flags, rights, err := c.checkProgram(r.Key, r.Program)
+func (c *Call) checkQuery(r *request) error {
+	flags, rights, err := c.checkProgram(r.access.Key, r.program)
 	if err == nil && flags&redis.Write != 0 {
 		return reqerr.Field("program", "a query must not contain a write command: use run")
 	}

@@ -80,11 +80,11 @@ func (c *Call) prepareRead(route Route, r *Read, d raftfsm.Demand) (target, erro
 	if d != (raftfsm.Demand{Level: d.Level}) {
 		r.demand = new(d)
 	}
-	q := request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key}}
-	if r.Kind == ReadQuery {
-		q.query = r
-	}
-	return c.prepare(&q)
+	q := request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key},
+		query: r.Kind == ReadQuery, program: r.Program}
+	to, err := c.prepare(&q)
+	r.rights = q.rights
+	return to, err
 }
 
 // View is a shard's store, opened for reads at one level. It is for one goroutine at a time.

@@ -95,6 +95,9 @@ func (l *Limits) validateSimple(op *store.Op) error {
 	sizes := l.Sizes
 	if op.Kind == store.OpRestore && (op.Backup.Typed || shard.IsReserved(op.Key)) {
 		sizes = store.MaxLimits() // a page may hold a member of the greatest size, and more
+		if err := op.RenamePages(); err != nil {
+			return err
+		}
 	} else if err := cmp.Or(checkNotReserved("key", op.Key), checkNotReserved("lease", op.Lease)); err != nil {
 		return err
 	}

@@ -18,16 +18,15 @@ import (
 
 // The Router finds an operation's method, header, key and result by their names.
 func TestOperationsAreNamedAlike(t *testing.T) {
-	methods := pb.File_ostraka_v1_kv_proto.Services().ByName("KV").Methods()
 	results := new(pb.OpResult).ProtoReflect().Descriptor().Fields()
 	fields := new(pb.Op).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		field, op := fields.Get(i), new(pb.Op)
 		op.ProtoReflect().Mutable(field)
-		method := methods.ByName(protoreflect.Name(strings.TrimSuffix(string(field.Message().Name()), "Request")))
+		method, _ := pb.UnaryMethod(field.Message())
 		result := results.ByName(field.Name())
 		if op.GetRestore() == nil && // it has no method, and is forwarded in a Batch
-			(method == nil || result == nil || method.Input() != field.Message() || method.Output() != result.Message()) {
+			(method == nil || result == nil || method.Output() != result.Message()) {
 			t.Errorf("%s: no method and result of its name", field.Name())
 		}
 		if _, ok := keyOf(requestOf(op)); !ok || field.Message().Fields().ByName("header") == nil {

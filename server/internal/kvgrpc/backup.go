@@ -41,8 +41,12 @@ func (b backupService) Scan(ctx context.Context, r *pb.BackupScanRequest) (*pb.B
 	defer pageBuffers.Put(buffer)
 	records, response := (*buffer)[:0], new(pb.BackupScanResponse)
 	page, err := call.Scan(ctx, scan, r.GetScan().GetLimit(), func(item exec.Item) {
-		if wanted != nil && !wanted[shard.SlotOf(item.Key)] {
+		isPage := shard.PagesOf(item.Key) != nil
+		if !isPage && !shard.IsUserKey(item.Key) || wanted != nil && !wanted[shard.SlotOf(item.Key)] {
 			return
+		}
+		if isPage {
+			response.Pages++
 		}
 		record := pb.BackupRecord{Key: item.Key, Value: item.Value, Version: uint64(item.Version)}
 		if item.Collection.Type != "" {

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/server/internal/exec"
 	"github.com/ostraka-db/ostraka/server/internal/exec/exectest"
@@ -198,9 +200,19 @@ func TestPipelineDoesNotAllocatePerOperation(t *testing.T) {
 	cfg := node.Config()
 	cfg.Replica = func(id shard.ID) (exec.Replica, bool) { return instantReplica{node.Replicas[id]}, true }
 	p := newPipeline(t.Context(), newService(cfg))
+	program := func(command, key string) []byte {
+		return (&redis.Program{Commands: resp.AppendCommand(nil, []byte(command), []byte(key))}).Append(nil)
+	}
 	for name, op := range map[string]func(key string) *pb.Op{
 		"Get": func(key string) *pb.Op { return getOp(pb.ReadLevel_READ_LEVEL_STALE, key) },
 		"Set": func(key string) *pb.Op { return setOp(key, []byte("v")) },
+		"Run": func(key string) *pb.Op {
+			return &pb.Op{Op: &pb.Op_Run{Run: &pb.RunRequest{Key: []byte(key), Program: program("incr", key)}}}
+		},
+		"Query": func(key string) *pb.Op {
+			return &pb.Op{Op: &pb.Op_Query{Query: &pb.QueryRequest{Key: []byte(key), Program: program("get", key),
+				Level: pb.ReadLevel_READ_LEVEL_STALE}}}
+		},
 	} {
 		var frame []byte
 		for i := range uint64(calls) {

@@ -128,10 +128,11 @@ func (r *recording) scan(o Options) error {
 		defer mu.Unlock()
 		base.data = append(base.data, p.GetRecords()...)
 		base.Records, base.Attached = base.Records+p.GetCount(), base.Attached+p.GetAttached()
+		base.Pages += p.GetPages()
 		if len(base.data) >= chunkBytes {
 			r.add(&base)
 		}
-		m.Keys, m.DataBytes = m.Keys+p.GetCount(), m.DataBytes+p.GetDataBytes()
+		m.Keys, m.DataBytes = m.Keys+p.GetCount()-p.GetPages(), m.DataBytes+p.GetDataBytes()
 		if o.Progress != nil {
 			o.Progress(m.Keys, m.DataBytes)
 		}

@@ -14,6 +14,8 @@
 // last part of each name is its writer's own. So every manifest that was ever stored describes a whole backup, whoever
 // else writes there. [Follower] extends a backup by adding files and replacing the manifest.
 //
+// A collection is stored as the cluster stores it: a head, and pages under reserved keys.
+//
 // Start with recording.go for writing, and point.go for reading.
 package backup
 
@@ -107,9 +109,10 @@ type file struct {
 	// Bytes and SHA256 are of the file as it is stored.
 	Bytes  int64  `json:"bytes"`
 	SHA256 string `json:"sha256"`
-	// Attached counts those of the Records that have a lease.
+	// Attached counts those of the Records that have a lease, and Pages those that are pages of collections.
 	Records  int64 `json:"records,omitempty"`
 	Attached int64 `json:"attached,omitempty"`
+	Pages    int64 `json:"pages,omitempty"`
 	// TimeMs is the time of the earliest change, or when the cluster's state was read. Otherwise it is 0.
 	TimeMs int64 `json:"time_ms,omitempty"`
 }
@@ -187,7 +190,7 @@ func decodeRecords(data []byte, yield func(*pb.BackupRecord) bool) error {
 		if size < 0 || proto.Unmarshal(encoded, r) != nil || len(r.Key) == 0 {
 			return fmt.Errorf("invalid record at offset %d", len(data)-len(rest))
 		}
-		if r.Type != pb.ValueType_VALUE_TYPE_BYTES {
+		if r.Type != pb.ValueType_VALUE_TYPE_BYTES && r.Type != pb.ValueType_VALUE_TYPE_HEAD {
 			return fmt.Errorf("%w: a value has type %d", ErrNewerFormat, r.Type)
 		}
 		if !yield(r) {

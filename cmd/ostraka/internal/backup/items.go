@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"hash/maphash"
@@ -20,12 +21,47 @@ type Item struct {
 	Deadline time.Time
 	// Lease is the key that this one is attached to. If no earlier item has that key, the lease had expired.
 	Lease []byte
+	// Head means that Value is the head of a collection.
+	Head  bool
+	Stage Stage
+}
+
+// Stage is a kind of item. Items may depend on those of earlier stages, which must be written first.
+type Stage uint8
+
+const (
+	StagePages    Stage = iota // pages of collections
+	StageKeys                  // keys without a lease
+	StageAttached              // keys with a lease
+	StageReleases              // the prefix of each collection's pages, at least once; see client.RestoreItem
+)
+
+// IsKey reports whether the item is a user's key.
+func (i *Item) IsKey() bool { return i.Stage == StageKeys || i.Stage == StageAttached }
+
+// records returns how many of a file's records a stage reads.
+func (s Stage) records(f file) int64 {
+	switch s {
+	case StageKeys:
+		return f.Records - f.Attached - f.Pages
+	case StageAttached:
+		return f.Attached
+	}
+	return f.Pages
+}
+
+func (s Stage) reads(r *pb.BackupRecord) bool {
+	if shard.PagesOf(r.Key) != nil {
+		return s == StagePages || s == StageReleases
+	}
+	return s == StageKeys && len(r.Lease) == 0 || s == StageAttached && len(r.Lease) > 0
 }
 
 // indexKeysMax keeps a changeIndex to about 100 MB.
 const indexKeysMax = 1 << 21
 
-// Items returns every key once, and a lease before the keys that are attached to it. The order is the same each time.
+// Items returns every key and page once, in rounds of slots that each go through the stages.
+// The order is the same each time.
 // An error is yielded with a zero Item and ends the iteration.
 //
 // It first finds the last change of each key. If too many keys have changed for that, it takes the slots in several
@@ -33,8 +69,16 @@ const indexKeysMax = 1 << 21
 func (p *Point) Items(ctx context.Context) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		more := true
-		emit := func(r *pb.BackupRecord) bool {
-			item := Item{Key: r.Key, Value: r.Value, Version: r.Version, Lease: r.Lease}
+		var released []byte
+		emit := func(stage Stage, r *pb.BackupRecord) bool {
+			item := Item{Key: r.Key, Value: r.Value, Version: r.Version, Lease: r.Lease, Stage: stage,
+				Head: r.Type == pb.ValueType_VALUE_TYPE_HEAD}
+			if stage == StageReleases {
+				if item.Key, item.Value = shard.PagesOf(r.Key), nil; bytes.Equal(item.Key, released) {
+					return true
+				}
+				released = item.Key
+			}
 			if r.DeadlineMs != 0 {
 				item.Deadline = time.UnixMilli(r.DeadlineMs)
 			}
@@ -43,10 +87,8 @@ func (p *Point) Items(ctx context.Context) iter.Seq2[Item, error] {
 		}
 		for from := uint16(0); from < shard.SlotCount && more; {
 			index, err := p.indexChanges(ctx, shard.Range{From: from, To: shard.SlotCount})
-			for _, attached := range []bool{false, true} {
-				if err == nil && more {
-					err = p.emitSurvivors(ctx, index, attached, emit)
-				}
+			for stage := StagePages; stage <= StageReleases && err == nil && more; stage++ {
+				err = p.emitSurvivors(ctx, index, stage, emit)
 			}
 			if err != nil {
 				yield(Item{}, err)
@@ -100,19 +142,18 @@ func (p *Point) indexChanges(ctx context.Context, slots shard.Range) (*changeInd
 	})
 }
 
-// emitSurvivors passes on the records of the index's slots that no change replaces, either those with a lease or those
-// without.
-func (p *Point) emitSurvivors(ctx context.Context, x *changeIndex, attached bool,
-	emit func(*pb.BackupRecord) bool) error {
-	wanted := func(f file) bool { return attached && f.Attached > 0 || !attached && f.Records > f.Attached }
+// emitSurvivors passes on the records of the index's slots that a stage reads and no change replaces.
+func (p *Point) emitSurvivors(ctx context.Context, x *changeIndex, stage Stage,
+	emit func(Stage, *pb.BackupRecord) bool) error {
+	wanted := func(f file) bool { return stage.records(f) > 0 }
 	return p.eachRecord(ctx, wanted, func(at place, r *pb.BackupRecord) bool {
 		slot := shard.SlotOf(r.Key)
-		if r.Deleted || (len(r.Lease) > 0) != attached || !x.slots.Contains(slot) {
+		if r.Deleted || !stage.reads(r) || !x.slots.Contains(slot) {
 			return true
 		}
 		last, changed := x.last[x.digest(slot, r.Key)]
 		if changed && last == at || !changed && p.files[at.file].Kind == kindBase {
-			return emit(r)
+			return emit(stage, r)
 		}
 		return true
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/client"
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // A scan that holds no snapshot shows each page at another time. The changes make it exact:
@@ -96,6 +97,9 @@ func (c *chunk) appendChange(record *pb.BackupRecord) {
 	c.data, c.TimeMs = record.AppendDelimited(c.data), min(cmp.Or(c.TimeMs, record.TimeMs), record.TimeMs)
 	if c.Records++; len(record.Lease) > 0 {
 		c.Attached++
+	}
+	if shard.PagesOf(record.Key) != nil {
+		c.Pages++
 	}
 }
 

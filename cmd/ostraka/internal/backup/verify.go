@@ -8,6 +8,7 @@ import (
 	"io/fs"
 
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // Verify reads every file of a complete backup, and calls progress with the stored size of each. If any is damaged, so
@@ -39,16 +40,22 @@ func (b *Backup) verifyFile(ctx context.Context, f file) error {
 		if f.Kind == kindCluster {
 			return json.Unmarshal(data, new(clusterState))
 		}
-		var records, attached int64
+		var records, attached, pages int64
 		err := decodeRecords(data, func(r *pb.BackupRecord) bool {
 			if records++; len(r.Lease) > 0 {
 				attached++
+			}
+			if shard.PagesOf(r.Key) != nil {
+				pages++
 			}
 			return true
 		})
 		if err == nil && (records != f.Records || attached != f.Attached) {
 			err = fmt.Errorf("has %d records, %d with a lease; expected %d and %d", records, attached, f.Records,
 				f.Attached)
+		}
+		if err == nil && pages != f.Pages {
+			err = fmt.Errorf("has %d pages of collections; expected %d", pages, f.Pages)
 		}
 		return err
 	})

@@ -140,7 +140,7 @@ func (w *writer) commit(m *manifest, uploads []*upload) error {
 		<-u.done
 		m.Files, m.StoredBytes = append(m.Files, u.file), m.StoredBytes+u.file.Bytes
 		if u.file.Kind == kindChanges {
-			m.Changes += u.file.Records
+			m.Changes += u.file.Records - u.file.Pages
 		}
 	}
 	if err := context.Cause(w.ctx); err != nil { // a chunk may have been dropped

@@ -14,11 +14,14 @@
 // Records with a lease are attached to it again. Each chunk sends them last, since the lease may be in the same chunk.
 // If the lease does not exist, they get its remaining TTL instead.
 //
+// Collections and the keys of Redis databases are written first, by Redis commands: see commands.go.
+//
 // A write that failed as not done, or whose outcome is unknown, is sent again: a plain set may be repeated without
 // harm. Run starts one goroutine for reading and one for each batch, and all have ended when it returns.
 package ingest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +32,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
+	"github.com/ostraka-db/ostraka/proto/redis"
 )
 
 const (
@@ -56,6 +60,7 @@ type Source interface {
 // Sink is where they go: a *client.Client.
 type Sink interface {
 	MultiSet(ctx context.Context, items []client.SetItem) []error
+	DoAll(ctx context.Context, p *redis.Program, reply func(raw []byte, err error))
 }
 
 // Options of a Run. All but the functions must be set.
@@ -136,6 +141,7 @@ type chunk struct {
 	lines []int64
 	// at is the item of each key: a key's later record takes its earlier one's place.
 	at    map[string]int
+	steps []step
 	bytes int
 	// records counts the good ones, those that were replaced included.
 	records int64
@@ -168,11 +174,14 @@ func readChunks(ctx context.Context, source Source, o Options, chunks chan<- *ch
 // readChunk reads until a chunk is full. more is false when it is the last.
 func readChunk(source Source, o Options) (c *chunk, more bool) {
 	c = &chunk{at: make(map[string]int), end: source.Position()}
-	for len(c.items)+len(c.bad) < o.Batch*o.Concurrency && c.bytes < chunkBytesMax {
+	for len(c.items)+len(c.steps)+len(c.bad) < o.Batch*o.Concurrency && c.bytes < chunkBytesMax {
 		record, err := source.Next()
 		if errors.Is(err, io.EOF) {
 			c.end = source.Position() // with empty lines at the end
 			return c, false
+		}
+		if err == nil {
+			err = c.add(record, source.Position().Line, o.TTL)
 		}
 		bad, isBad := errors.AsType[*records.LineError](err)
 		switch {
@@ -182,32 +191,34 @@ func readChunk(source Source, o Options) (c *chunk, more bool) {
 		case err != nil:
 			c.failed = err
 			return c, false
-		default:
-			c.add(record, source.Position().Line, o.TTL)
 		}
 		c.end = source.Position()
 	}
 	return c, true
 }
 
-func (c *chunk) add(r records.Record, line int64, ttl time.Duration) {
-	item := client.SetItem{Key: r.Key, Value: r.Value, TTL: r.TTL, Lease: r.Lease}
-	if item.TTL == 0 {
-		item.TTL = ttl
+func (c *chunk) add(r records.Record, line int64, ttl time.Duration) error {
+	if r.TTL = cmp.Or(r.TTL, ttl); r.NeedsRedis() {
+		return c.addStep(r, line)
 	}
+	item := client.SetItem{Key: r.Key, Value: r.Value, TTL: r.TTL, Lease: r.Lease}
 	c.records++
 	c.bytes += len(r.Key) + len(r.Value) + len(r.Lease) + recordOverhead
 	if i, again := c.at[string(r.Key)]; again {
 		c.items[i], c.lines[i] = item, line
-		return
+		return nil
 	}
 	c.at[string(r.Key)] = len(c.items)
 	c.items = append(c.items, item)
 	c.lines = append(c.lines, line)
+	return nil
 }
 
 // send writes the items, and returns when all are acknowledged or refused for good.
 func (c *chunk) send(ctx context.Context, sink Sink, o Options) error {
+	if err := c.sendSteps(ctx, sink, o); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	leased := c.sortLeased()
@@ -245,13 +256,24 @@ func (c *chunk) sortLeased() (from int) {
 
 // sendBatch writes items [from, to) until each is settled.
 func (c *chunk) sendBatch(ctx context.Context, sink Sink, o Options, from, to int) error {
-	pending := make([]int, 0, to-from)
+	attempt := func(pending []int) ([]int, error) { return c.attempt(ctx, sink, o, pending) }
+	return settle(ctx, o, indexes(from, to), c.lines[from], c.lines[to-1], attempt)
+}
+
+func indexes(from, to int) []int {
+	all := make([]int, 0, to-from)
 	for i := from; i < to; i++ {
-		pending = append(pending, i)
+		all = append(all, i)
 	}
+	return all
+}
+
+// settle repeats attempt until nothing is pending. first and last are lines, for a message.
+func settle(ctx context.Context, o Options, pending []int, first, last int64,
+	attempt func(pending []int) (again []int, err error)) error {
 	pause, progress := pauseMin, time.Now()
 	for {
-		again, err := c.attempt(ctx, sink, o, pending)
+		again, err := attempt(pending)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -262,7 +284,7 @@ func (c *chunk) sendBatch(ctx context.Context, sink Sink, o Options, from, to in
 		case len(again) < len(pending):
 			pause, progress = pauseMin, time.Now()
 		case time.Since(progress) > o.RetryFor:
-			return fmt.Errorf("%w (%s), lines %d to %d: %w", ErrTimeout, o.RetryFor, c.lines[from], c.lines[to-1], err)
+			return fmt.Errorf("%w (%s), lines %d to %d: %w", ErrTimeout, o.RetryFor, first, last, err)
 		}
 		pending = again
 		select {
@@ -301,16 +323,23 @@ func (c *chunk) attempt(ctx context.Context, sink Sink, o Options, pending []int
 		if !aboutTheRecord(err) {
 			return pending[i:], fmt.Errorf("line %d: %w", line, err)
 		}
-		err = fmt.Errorf("key %s: %w", records.Excerpt(items[i].Key), err)
-		refused := &records.LineError{First: line, Last: line, Err: err}
-		if o.Skip == nil {
-			return pending[i:], refused
+		if err := c.refuse(o, items[i].Key, line, err); err != nil {
+			return pending[i:], err
 		}
-		c.mu.Lock()
-		c.refused = append(c.refused, refused)
-		c.mu.Unlock()
 	}
 	return again, last
+}
+
+// refuse notes a record that the cluster will never take, or returns the error that ends the import.
+func (c *chunk) refuse(o Options, key []byte, line int64, err error) error {
+	refused := &records.LineError{First: line, Last: line, Err: fmt.Errorf("key %s: %w", records.Excerpt(key), err)}
+	if o.Skip == nil {
+		return refused
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.refused = append(c.refused, refused)
+	return nil
 }
 
 // retryable: sending a plain set again may succeed, and can do no harm. One whose lease was not there goes without it.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/records"
+	"github.com/ostraka-db/ostraka/proto/redis"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -33,6 +34,12 @@ type cluster struct {
 
 func newCluster() *cluster {
 	return &cluster{data: make(map[string]string), ttl: make(map[string]time.Duration)}
+}
+
+func (c *cluster) DoAll(_ context.Context, p *redis.Program, reply func([]byte, error)) {
+	for range p.All() {
+		reply(nil, client.ErrUnsupported)
+	}
 }
 
 func (c *cluster) MultiSet(_ context.Context, items []client.SetItem) []error {

@@ -58,6 +58,8 @@ type objects struct {
 	columns columns
 	// etcd: the names are those of a key-value pair of etcd.
 	etcd bool
+	// inDatabase and collection: they include those of a RedisLine.
+	inDatabase, collection bool
 }
 
 // record decodes a valid JSON value. fromEtcd: it is known to be a key-value pair of etcd.
@@ -80,6 +82,9 @@ func (d *objects) record(object []byte, fromEtcd bool) (r Record, err error) {
 	r.Value, err = d.part(object, values, c.value, cmp.Or(d.o.ValueColumn, nameValue))
 	if (fromEtcd || d.etcd) && (err == nil || errors.Is(err, ErrMissing)) { // etcd omits an empty value
 		return d.decodeEtcd(r, values, fromEtcd)
+	}
+	if err == nil && d.inDatabase || errors.Is(err, ErrMissing) && d.collection {
+		err = decodeRedis(object, &r, err == nil)
 	}
 	if err != nil {
 		return Record{}, err
@@ -118,6 +123,7 @@ func (d *objects) useNames(names []string) error {
 	has := func(name string) bool { return slices.Contains(names, name) }
 	chosen := d.o.KeyColumn != "" || d.o.ValueColumn != ""
 	d.names, d.columns, d.etcd = names, c, has("mod_revision") && !chosen
+	d.inDatabase, d.collection = has(nameDatabase) && !chosen, isCollectionLine(names) && !chosen
 	if c.key == noColumn {
 		return nil
 	}

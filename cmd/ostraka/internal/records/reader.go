@@ -170,7 +170,7 @@ func (r *Reader) Next() (Record, error) {
 func (r *Reader) step() (Record, error) {
 	r.line = r.in.nextLineNumber()
 	record, err := r.decoder.next()
-	if err == nil && len(record.Key) == 0 {
+	if err == nil && len(record.Key) == 0 && !record.mayBeEmpty {
 		err = errEmptyKey
 	}
 	if err == nil || errors.Is(err, errNoRecord) || errors.Is(err, io.EOF) {

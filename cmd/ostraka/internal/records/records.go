@@ -23,7 +23,7 @@ import (
 	"time"
 )
 
-// Record is one key with its value.
+// Record is one key with its value, or a part of a collection.
 type Record struct {
 	Key, Value []byte
 	// Version is written unless it is 0, and ignored on reading: the cluster assigns versions.
@@ -32,7 +32,25 @@ type Record struct {
 	TTL time.Duration
 	// Lease is the key that this one expires with, in which case TTL is the lease's; nil: none.
 	Lease []byte
+
+	// The other fields are only in JSON. Database is the Redis database of the key.
+	Database int
+	// Type is set for a collection, which has no Value. A record of one has either Length or Members.
+	Type    string
+	Length  int64
+	Members [][]byte
+	// Offset is the position of the Members in a list. Part is PartHead, or says what they are in a stream.
+	Offset int64
+	Part   string
+	// mayBeEmpty means that the record names its database, so that an empty key is no mistake.
+	mayBeEmpty bool
 }
+
+// PartHead marks the first record of an exported collection, which replaces the key.
+const PartHead = "head"
+
+// NeedsRedis reports whether only Redis commands can write the record.
+func (r *Record) NeedsRedis() bool { return r.Type != "" || r.Database != 0 || len(r.Key) == 0 }
 
 // Format is a file format.
 type Format string

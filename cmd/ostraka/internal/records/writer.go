@@ -22,13 +22,16 @@ type Line struct {
 	TTLMillis   int64   `json:"ttl_ms,omitempty"`
 	Lease       *string `json:"lease,omitempty"`
 	LeaseBase64 *string `json:"lease_base64,omitempty"`
+	RedisLine
 }
 
 // NewLine puts bytes that are not UTF-8 into base64.
 func NewLine(r Record) Line {
-	l := Line{Version: r.Version, TTLMillis: r.TTL.Milliseconds()}
+	l := Line{Version: r.Version, TTLMillis: r.TTL.Milliseconds(), RedisLine: newRedisLine(r)}
 	l.Key, l.KeyBase64 = PlainOrCoded(r.Key)
-	l.Value, l.ValueBase64 = PlainOrCoded(r.Value)
+	if r.Type == "" {
+		l.Value, l.ValueBase64 = PlainOrCoded(r.Value)
+	}
 	if len(r.Lease) > 0 {
 		l.Lease, l.LeaseBase64 = PlainOrCoded(r.Lease)
 	}

@@ -17,6 +17,9 @@ import (
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/backup"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/shard"
 )
 
 // Refusals. Nothing has been written.
@@ -162,6 +165,16 @@ func (r *run) checkEmpty(ctx context.Context) error {
 			return err
 		}
 		return ErrNotEmpty
+	}
+	for db := range shard.Databases { // a scan does not show them
+		p := redis.Program{Database: db, Commands: resp.AppendCommand(nil, []byte("randomkey"))}
+		reply, err := r.Client.Run(ctx, shard.SlotIn(db, nil), &p)
+		if err != nil {
+			return err
+		}
+		if key, _, _ := resp.Parse(reply); key.Kind == resp.KindBulk {
+			return ErrNotEmpty
+		}
 	}
 	return nil
 }

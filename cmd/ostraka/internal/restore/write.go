@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ostraka-db/ostraka/client"
+	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/backup"
 )
 
 const (
@@ -20,7 +21,8 @@ const (
 // batch is some consecutive items of the backup.
 type batch struct {
 	items []client.RestoreItem
-	bytes int64
+	// keys leaves out the items that are no keys, and bytes does not.
+	keys, bytes int64
 	// counts and err are set when done is closed.
 	done   chan struct{}
 	counts client.RestoreCounts
@@ -46,18 +48,21 @@ func (r *run) writeItems(ctx context.Context) error {
 			<-b.done
 		}
 	}()
-	skip, attached := int64(r.record.Done), false
+	skip, stage := int64(r.record.Done), backup.StagePages
 	for item, err := range r.point.Items(ctx) {
 		if err != nil {
 			return err
 		}
-		size := int64(len(item.Key) + len(item.Value))
+		keys, size := int64(0), int64(len(item.Key)+len(item.Value))
+		if item.IsKey() {
+			keys = 1
+		}
 		if w.keys < skip {
-			w.keys, w.bytes = w.keys+1, w.bytes+size
+			w.keys, w.bytes = w.keys+keys, w.bytes+size
 			continue
 		}
 		switch {
-		case len(item.Lease) > 0 && !attached: // its lease may still be on its way
+		case item.Stage > stage: // its pages, its lease or its head may still be on their way
 			err = w.send(ctx, 0)
 		case len(w.filling.items) == batchItemsMax || w.filling.bytes >= batchBytesMax:
 			err = w.send(ctx, batchesMax-1)
@@ -65,10 +70,9 @@ func (r *run) writeItems(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		attached = len(item.Lease) > 0
-		w.filling.bytes += size
+		stage, w.filling.keys, w.filling.bytes = item.Stage, w.filling.keys+keys, w.filling.bytes+size
 		w.filling.items = append(w.filling.items, client.RestoreItem{Key: item.Key, Value: item.Value,
-			Version: item.Version, Deadline: item.Deadline, Lease: item.Lease})
+			Version: item.Version, Deadline: item.Deadline, Lease: item.Lease, Head: item.Head})
 	}
 	return w.send(ctx, 0)
 }
@@ -90,7 +94,7 @@ func (w *writer) send(ctx context.Context, inFlightMax int) error {
 			return oldest.err
 		}
 		w.inFlight[0], w.inFlight = nil, w.inFlight[1:]
-		w.keys, w.bytes = w.keys+int64(len(oldest.items)), w.bytes+oldest.bytes
+		w.keys, w.bytes = w.keys+oldest.keys, w.bytes+oldest.bytes
 		w.counts.Restored += oldest.counts.Restored
 		w.counts.Expired += oldest.counts.Expired
 		w.counts.Newer += oldest.counts.Newer

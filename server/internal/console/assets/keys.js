@@ -69,12 +69,27 @@ export function keysPage(session) {
     if (!item) return empty('Select a key to see its value.');
     const key = html('p', { class: 'full-key' }, show(atob(state.key)));
     if (!item.found) return [key, empty('This key does not exist.')];
-    const value = atob(item.value ?? '');
-    const facts = { Size: bytes(item.size), Version: item.version, Slot: String(item.slot),
+    const { collection } = item;
+    const facts = {
+      ...collection ? { Type: collection.type, Length: integer(collection.length) } : { Size: bytes(item.size) },
+      Version: item.version, Slot: String(item.slot),
       Expires: item.ttlMs ? `in ${duration(item.ttlMs)}${item.leased ? ', with its lease' : ''}` : 'never' };
     return [key,
       html('dl', { class: 'facts' }, Object.entries(facts).map(([name, fact]) =>
         html('div', {}, html('dt', {}, name), html('dd', {}, fact)))),
+      ...collection ? renderMembers(collection) : renderBytes(item)];
+  }
+
+  function renderMembers({ columns, rows, length }) {
+    const cell = i => row => show(atob(row[i] ?? ''), { bytesMax: 256 });
+    return [rows.length > 0 && table(columns.map((name, i) => [name, cell(i), 'key']), rows),
+      rows.length < length && html('p', { class: 'note' },
+        withCode(`These are ${integer(rows.length)} of its members. \`ostraka do\` reads all.`))];
+  }
+
+  function renderBytes(item) {
+    const value = atob(item.value ?? '');
+    return [
       value === '' ? empty('The value is empty.') :
         html('pre', { class: asHex ? 'value hex' : 'value', tabindex: 0 },
           asHex ? hexDump(value) : show(value, { multiline: true })),
