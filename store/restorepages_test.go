@@ -28,7 +28,9 @@ func TestRestoreOfPages(t *testing.T) {
 		"key written":     {[]Op{page(0), page(1), set, head, release}, StatusOK, 0, 1},
 		"deleted between": {[]Op{page(0), page(1), head, remove, head}, StatusNotFound, 0, 0},
 	} {
-		s, result := newRestoreStore(t, slot), Result{}
+		s, result := New(DefaultLimits()), Result{}
+		s.Own(slot)
+		s.SetTime(100)
 		for _, op := range row.ops {
 			if op.Kind == 0 {
 				op.Kind, op.Backup = OpRestore, &BackupItem{Version: 5, Floor: floor, Typed: op.Backup != nil}
@@ -38,7 +40,7 @@ func TestRestoreOfPages(t *testing.T) {
 			}
 			result = s.Apply(slot, &op)
 		}
-		s.Advance(s.Time() + 1 + row.wait)
+		s.SetTime(s.Time() + 1 + row.wait)
 		s.Reap(slot, s.Time(), 100)
 		if result.Status != row.status || s.Stats().Keys != row.items {
 			t.Errorf("%s: status %v, %d items", name, result.Status, s.Stats().Keys)
