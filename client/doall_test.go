@@ -231,11 +231,7 @@ func reshardAndStop(t *testing.T, cluster *clienttest.Cluster, c *client.Client)
 	}
 	defer admin.Close()
 	for _, shards := range []int{3, 2} {
-		job, err := admin.Change(t.Context(), client.Reshard{Shards: shards})
-		if err == nil {
-			_, err = admin.WaitJob(t.Context(), job.ID, nil)
-		}
-		if err != nil {
+		if _, err := admin.Change(t.Context(), client.Reshard{Shards: shards}); err != nil {
 			t.Error(err)
 		}
 	}

@@ -68,27 +68,32 @@ func DecodeProgram(b []byte) (Program, error) {
 		p.Watched = append(p.Watched, Watch{int(d.byteUpTo(shard.SystemDatabase)), d.field(), d.uvarint()})
 	}
 	p.Commands = d.rest
-	if d.failed || p.Protocol < resp.RESP2 || !p.each(func([][]byte) bool { return true }) {
+	if d.failed || p.Protocol < resp.RESP2 || !wellFramed(p.Commands) {
 		return Program{}, ErrMalformed
 	}
 	return p, nil
 }
 
-// All yields the arguments of each command, up to the first that is malformed. It reuses the outer slice.
-func (p *Program) All() iter.Seq[[][]byte] {
-	return func(yield func([][]byte) bool) { p.each(yield) }
+// wellFramed is on every request's path. Without a callback, its arguments stay on the stack.
+func wellFramed(commands []byte) bool {
+	var err error
+	for args := make([][]byte, 0, 16); len(commands) > 0 && err == nil; {
+		args, commands, err = resp.CutCommand(commands, args)
+	}
+	return err == nil
 }
 
-// each reports whether it came to the end of the commands.
-func (p *Program) each(yield func([][]byte) bool) bool {
-	args := make([][]byte, 0, 8)
-	for rest := p.Commands; len(rest) > 0; {
-		var err error
-		if args, rest, err = resp.CutCommand(rest, args[:0]); err != nil || len(args) == 0 || !yield(args) {
-			return false
+// All yields the arguments of each command, up to the first that is malformed. It reuses the outer slice.
+func (p *Program) All() iter.Seq[[][]byte] {
+	return func(yield func([][]byte) bool) {
+		args := make([][]byte, 0, 8)
+		for rest := p.Commands; len(rest) > 0; {
+			var err error
+			if args, rest, err = resp.CutCommand(rest, args); err != nil || !yield(args) {
+				return
+			}
 		}
 	}
-	return true
 }
 
 // Flags returns the union of the commands' flags. A command that Lookup refuses has none.

@@ -58,6 +58,13 @@ func Apply(s *store.Store, q *Request) Outcome {
 	return o
 }
 
+// CoversShard reports whether a program has a command about all keys of a shard. Such a command would silently pass
+// over slots that are fenced for a move.
+func CoversShard(program []byte) bool {
+	p, _ := redis.DecodeProgram(program)
+	return p.Flags()&redis.Keyspace != 0
+}
+
 // Query runs a program that does not write, as of the shard time now, and appends its replies to dst. It may be called
 // from any goroutine.
 func Query(s *store.Store, q *Request, now store.Time, dst []byte) Outcome {

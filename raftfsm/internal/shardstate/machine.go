@@ -249,6 +249,9 @@ func (m *Machine) applyRun(s *store.Store, slot uint16, op *store.Op, result *st
 	if offset := m.Offset(); offset != nil {
 		q.Offset = *offset
 	}
+	if m.Move().Phase == Fenced && rediseval.CoversShard(op.Value) {
+		return refusedFenced
+	}
 	o := rediseval.Apply(s, &q)
 	if o.Status == store.StatusNotOwned && m.Move().Fences(slot) || o.Crossed && m.Move().Fences(uint16(o.Missing)) {
 		return refusedFenced

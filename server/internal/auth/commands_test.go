@@ -41,7 +41,7 @@ func TestRedisCommandsAgainstEveryRole(t *testing.T) {
 		{runOf(0, "publish news hello"), "root"},
 		{runOf(0, "spublish news hello"), "root"},
 		{runOf(0, "eval return 1 app/k"), updaters},
-		{runOf(0, "script load return"), writers},
+		{runOf(0, "script load return"), writers + " other"},
 		{runOf(0, "script flush"), "root"},
 		{runOf(0, "keys app/*"), allReaders},
 		{runOf(5, "scan 0"), allReaders},

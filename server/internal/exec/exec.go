@@ -121,9 +121,9 @@ type request struct {
 	openSession bool
 	watch       *watch.Spec
 
-	// query is set for a read that runs program. prepare fills in the rights for it.
-	query           bool
-	program, rights []byte
+	// query is set for a read that runs program. prepare fills in rights and coversShard for it; see Read.
+	query, coversShard bool
+	program, rights    []byte
 }
 
 // prepare runs every step that comes before a request is submitted or read.

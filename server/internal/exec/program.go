@@ -62,7 +62,7 @@ func (c *Call) checkQuery(r *request) error {
 	if err == nil && flags&redis.Write != 0 {
 		return reqerr.Field("program", "a query must not contain a write command: use run")
 	}
-	r.rights = rights
+	r.rights, r.coversShard = rights, flags&redis.Keyspace != 0
 	return err
 }
 

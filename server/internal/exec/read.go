@@ -26,7 +26,9 @@ const (
 // Read is a read of one key, or a query that the key routes.
 type Read struct {
 	Kind ReadKind
-	Key  []byte
+	// coversShard is set for a query about all keys of its shard, which must see exactly the slots of the map.
+	coversShard bool
+	Key         []byte
 	// Program is the encoded redis.Program of a ReadQuery, and rights are its caller's; see checkProgram.
 	Program []byte
 	rights  []byte
@@ -83,7 +85,7 @@ func (c *Call) prepareRead(route Route, r *Read, d raftfsm.Demand) (target, erro
 	q := request{route: route, stale: d.Level == raftfsm.Stale, access: Access{Key: r.Key},
 		query: r.Kind == ReadQuery, program: r.Program}
 	to, err := c.prepare(&q)
-	r.rights = q.rights
+	r.rights, r.coversShard = q.rights, q.coversShard
 	return to, err
 }
 
@@ -92,8 +94,10 @@ type View struct {
 	shard  shard.ID
 	reader Reader
 	limits *Limits
-	stale  bool
-	age    time.Duration
+	// slotsVersion is the shard's in the node's map.
+	slotsVersion uint64
+	stale        bool
+	age          time.Duration
 }
 
 // open waits until the store may be read at the level of d. Each read must still check its own demand.
@@ -102,7 +106,8 @@ func (t target) open(ctx context.Context, d raftfsm.Demand) (View, error) {
 	if err != nil {
 		return View{}, readError(t.shard, err)
 	}
-	v := View{shard: t.shard, reader: reader, limits: t.limits, stale: d.Level == raftfsm.Stale}
+	v := View{shard: t.shard, reader: reader, limits: t.limits, slotsVersion: t.slotsVersion,
+		stale: d.Level == raftfsm.Stale}
 	if age, known := reader.Age(); known {
 		v.age = max(age, 1)
 	}
@@ -132,8 +137,7 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 	case r.Kind == ReadMeta:
 		meta, result.Found, err = v.reader.Peek(r.Key)
 	case r.Kind == ReadQuery:
-		result.Value, err = v.reader.Query(r.Key, r.Program, r.rights, v.limits.Sizes.ValueBytesMax,
-			v.limits.replyBytesMax(), dst)
+		result.Value, err = v.query(r, dst)
 	default:
 		result.Value, meta, result.Found, err = v.reader.Get(r.Key, dst)
 	}
@@ -151,6 +155,15 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 		result.State = v.state(meta.Version)
 	}
 	return nil
+}
+
+func (v *View) query(r *Read, dst []byte) ([]byte, error) {
+	limits := v.limits
+	replies, err := v.reader.Query(r.Key, r.Program, r.rights, limits.Sizes.ValueBytesMax, limits.replyBytesMax(), dst)
+	if err == nil && r.coversShard {
+		err = v.reader.CheckSlots(v.slotsVersion)
+	}
+	return replies, err
 }
 
 // Collection is what the native protocol shows of a collection. It is zero for a key with a value.
