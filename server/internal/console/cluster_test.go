@@ -22,6 +22,8 @@ import (
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/proto/certs"
+	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/raftfsm/disk"
 	"github.com/ostraka-db/ostraka/raftfsm/simnet"
@@ -34,11 +36,12 @@ import (
 
 type cluster struct {
 	*testing.T
-	ctx     context.Context
-	ca      *certs.CA
-	network *simnet.Network
-	nodes   []*server.Node
-	kv      pb.KVClient // of n1, as root
+	ctx      context.Context
+	ca       *certs.CA
+	network  *simnet.Network
+	nodes    []*server.Node
+	kv       pb.KVClient // of n1, as root
+	commands pb.CommandsClient
 }
 
 // withCluster runs a test on three nodes with three shards, which use TLS among themselves and accept plaintext too.
@@ -74,7 +77,7 @@ func withCluster(t *testing.T, test func(*cluster)) {
 			grpc.WithTransportCredentials(credentials.NewTLS(c.tlsConfig("root")))))
 		defer conn.Close()
 		must(pb.NewAdminClient(conn).Bootstrap(ctx, bootstrap))
-		c.kv = pb.NewKVClient(conn)
+		c.kv, c.commands = pb.NewKVClient(conn), pb.NewCommandsClient(conn)
 		time.Sleep(10 * time.Second) // for the elections
 		test(c)
 	})
@@ -179,7 +182,12 @@ type response struct {
 	Keys        [][]byte
 	Next, Value []byte
 	Size        int
-	Largest     []struct{ Key []byte }
+	Collection  struct {
+		Type   string
+		Length int
+		Rows   [][][]byte
+	}
+	Largest []struct{ Key []byte }
 }
 
 // call takes a method and an endpoint, as in "GET cluster".
@@ -349,6 +357,27 @@ func TestBrowsingKeys(t *testing.T) {
 		for _, key := range [][]byte{nil, make([]byte, 33<<10), make([]byte, 80<<10)} {
 			if code, _ := c.local().call("POST value", query{Key: key}); code != 400 {
 				c.Errorf("a key of %d bytes: %d", len(key), code)
+			}
+		}
+	})
+}
+
+func TestBrowsingCollections(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		for command, want := range map[string]string{
+			"rpush l" + strings.Repeat(" a", 60): "list 60 [" + strings.Repeat("[a] ", 49) + "[a]]",
+			"sadd s a":                           "set 1 [[a]]",
+			"hset h f v":                         "hash 1 [[f v]]",
+			"zadd z 2 b 1 a":                     "zset 2 [[a 1] [b 2]]",
+			"xadd x 1-1 f v":                     "stream 1 [[1-1 f v]]",
+		} {
+			args := bytes.Fields([]byte(command))
+			p := redis.Program{Commands: resp.AppendCommand(nil, args...)}
+			must(c.commands.Run(c.ctx, &pb.RunRequest{Key: args[1], Program: p.Append(nil)}))
+			code, r := c.local().call("POST value", query{Key: args[1]})
+			v := r.Collection
+			if got := fmt.Sprintf("%s %d %s", v.Type, v.Length, v.Rows); code != 200 || got != want || r.Size != 0 {
+				c.Errorf("%.20s: status %d with %s", command, code, got)
 			}
 		}
 	})

@@ -82,7 +82,7 @@ export function keysPage(session) {
 
   function renderMembers({ columns, rows, length }) {
     const cell = i => row => show(atob(row[i] ?? ''), { bytesMax: 256 });
-    return [rows.length > 0 && table(columns.map((name, i) => [name, cell(i), 'key']), rows),
+    return [rows.length > 0 && table(columns.map((name, i) => [name, cell(i), 'member']), rows),
       rows.length < length && html('p', { class: 'note' },
         withCode(`These are ${integer(rows.length)} of its members. \`ostraka do\` reads all.`))];
   }
