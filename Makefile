@@ -219,6 +219,10 @@ sim-balance: ## check in simulation that 50 nodes and 256 shards reach balance (
 sim-selftest: ## check that simulation catches builds with known bugs
 	go test ./server/simtest -run '^TestKnownBadBuilds$$' -count 1 -v -timeout 0 -args -selftest all
 
+test-redis-suite: build ## run Redis 7.2's Tcl tests against both Redis ports (needs tclsh): REDIS_SOURCE=dir
+	go run ./bench/redissuite -binary $(CURDIR)/ostraka -source "$(REDIS_SOURCE)"
+	go run ./bench/redissuite -binary $(CURDIR)/ostraka -source "$(REDIS_SOURCE)" -cluster
+
 FUZZTIME ?= 20s
 fuzz: ## run each fuzz target for FUZZTIME (20s); findings go to testdata/fuzz
 	@set -e; for pkg in $$(go list ./...); do \

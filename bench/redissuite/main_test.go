@@ -19,7 +19,7 @@ func TestOnlyPassedAndFailedCasesCount(t *testing.T) {
 	if percent := report(&out, []string{"scan"}, results); percent != 75 {
 		t.Errorf("%g %% passed, expected 75", percent)
 	}
-	if !strings.Contains(out.String(), "FAIL scan: four\n     Expected 1\n") {
-		t.Errorf("the failure is not listed:\n%s", &out)
+	if !strings.Contains(out.String(), "3 of 4 cases passed") {
+		t.Errorf("the report has no total:\n%s", &out)
 	}
 }

@@ -43,41 +43,40 @@ type suite struct {
 
 // run runs a unit in a client process of the suite. Such a process connects to a coordinator for its work, so run
 // plays that part.
-func (s suite) run(ctx context.Context, unit string) ([]result, error) {
+func (s *suite) run(ctx context.Context, unit string, record func(result)) error {
 	coordinator, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer coordinator.Close()
 	go assignHooks(coordinator) // ends with the listener or the process
 
 	client, err := s.client(ctx, unit, coordinator.Addr().(*net.TCPAddr).Port)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	output, err := client.StdoutPipe()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := client.Start(); err != nil {
-		return nil, err
+		return err
 	}
 	watchdog := time.AfterFunc(caseTimeout, func() { client.Process.Kill() })
 	defer watchdog.Stop()
-	var results []result
 	for lines := bufio.NewScanner(output); lines.Scan(); {
 		if r, ok := parseResult(unit, lines.Text()); ok {
-			results = append(results, r)
+			record(r)
 			watchdog.Reset(caseTimeout)
 		}
 	}
 	if err := client.Wait(); err != nil {
-		results = append(results, result{unit, failed, "(the rest of the unit did not run)", err.Error()})
+		record(result{unit, failed, "(the rest of the unit did not run)", err.Error()})
 	}
-	return results, ctx.Err()
+	return ctx.Err()
 }
 
-func (s suite) client(ctx context.Context, unit string, coordinatorPort int) (*exec.Cmd, error) {
+func (s *suite) client(ctx context.Context, unit string, coordinatorPort int) (*exec.Cmd, error) {
 	host, port, err := net.SplitHostPort(s.address)
 	if err != nil {
 		return nil, err
