@@ -20,7 +20,9 @@ proc send_data_packet {fd status data {elapsed 0}} {
     if {$status eq "ignore"} {
         hooks::report skipped $data
     } elseif {$status eq "err" && $hooks::inCase} {
-        set hooks::failure [join [lrange [split $data \n] 1 2]]
+        # The suite cuts ten characters off every message. The stack trace, if there is one, has them.
+        lassign [lindex $::tests_failed end] where message trace
+        set hooks::failure [expr {$trace eq {} ? $message : [lindex [split $trace \n] 0]}]
     } elseif {$status eq "err"} {
         hooks::report failed "(between cases: the rest of the block did not run)" $data
     }
@@ -57,8 +59,13 @@ proc hooks::reconnect {lastConnection} {
             ::redis::redisHandle$id close
         }
     }
+    set resp3 0
+    catch {set resp3 $::redis::testing_resp3([string range $main [string length ::redis::redisHandle] end])}
     catch {$main close}
     lset ::servers end [dict replace [lindex $::servers end] client [redis $::host $::port]]
+    if {$resp3} {
+        r hello 3
+    }
 }
 
 rename ::redis::__dispatch__raw__ ::redis::send
