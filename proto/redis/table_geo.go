@@ -1,14 +1,19 @@
 package redis
 
+const storedDistance = "The last digit of a score that STOREDIST stores can differ. In Redis it depends on the C library."
+
 var geoCommands = group("geo",
 	row("geoadd", -5, Write|Grows, "Add members with positions", at(1, w)),
 	row("geodist", -4, 0, "Get the distance between two members", at(1, r)),
 	row("geohash", -2, 0, "Get members' geohashes", at(1, r)),
 	row("geopos", -2, 0, "Get members' positions", at(1, r)),
-	row("georadius", -6, Write|Grows, "Find or store the members around a position", at(1, r), stored(6)),
+	row("georadius", -6, Write|Grows, "Find or store the members around a position", at(1, r), stored(6)).
+		differs(storedDistance),
 	row("georadius_ro", -6, 0, "Find the members around a position", at(1, r)),
-	row("georadiusbymember", -5, Write|Grows, "Find or store the members around a member", at(1, r), stored(5)),
+	row("georadiusbymember", -5, Write|Grows, "Find or store the members around a member", at(1, r), stored(5)).
+		differs(storedDistance),
 	row("georadiusbymember_ro", -5, 0, "Find the members around a member", at(1, r)),
 	row("geosearch", -7, 0, "Find the members in a circle or box", at(1, r)),
-	row("geosearchstore", -8, Write|Grows, "Store the members in a circle or box", at(1, w), at(2, r)),
+	row("geosearchstore", -8, Write|Grows, "Store the members in a circle or box", at(1, w), at(2, r)).
+		differs(storedDistance),
 )
