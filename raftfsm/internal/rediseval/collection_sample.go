@@ -23,6 +23,8 @@ func (c *call) replySample(typ store.Type, withWord string, replyAt func(k *key,
 	n := int(max(count, -count))
 	if distinct {
 		n = min(n, length)
+	} else if n > c.replyBytesMax/len("$0\r\n\r\n") {
+		c.abort(errReplyTooLarge)
 	}
 	switch {
 	case paired:
@@ -36,7 +38,6 @@ func (c *call) replySample(typ store.Type, withWord string, replyAt func(k *key,
 	if distinct {
 		next = c.shuffle(length, n)
 	}
-	// A negative count can be huge. The limits on work and on the reply's size end the loop.
 	for i := range n {
 		c.spend(memberWork)
 		if paired {
