@@ -1,6 +1,6 @@
 package redis
 
-const storedDistance = "The last digit of a score that STOREDIST stores can differ. In Redis it depends on the C library."
+const storedDistance = "With STOREDIST, the last digit of a score can differ. In Redis it depends on the C library."
 
 var geoCommands = group("geo",
 	row("geoadd", -5, Write|Grows, "Add members with positions", at(1, w)),

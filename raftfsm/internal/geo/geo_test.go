@@ -49,7 +49,9 @@ func TestCoverHoldsEveryPointOfTheArea(t *testing.T) {
 	for range 20000 {
 		spread := math.Pow(10, -4*random.Float64())
 		area := Area{Center: randomPoint(random), Radius: spread * 100e3}
-		near := Point{area.Center.Longitude + spread*random.NormFloat64(), area.Center.Latitude + spread*random.NormFloat64()}
+		near := area.Center
+		near.Longitude += spread * random.NormFloat64()
+		near.Latitude += spread * random.NormFloat64()
 		if !near.Valid() {
 			continue
 		}

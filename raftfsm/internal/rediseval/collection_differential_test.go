@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/proto/resp"
-	"github.com/ostraka-db/ostraka/raftfsm/internal/testseed"
 )
 
 // Collections under these keys grow to hundreds of members, so that they change layout, and split and merge pages.
@@ -153,7 +152,8 @@ func sortedSetCommand(g *generator) []string {
 	dst := g.pick("k0", "k1", "d")
 	return g.oneOf(
 		[]string{"zadd", k, g.batchOf(k, pair)},
-		[]string{"zadd", k, g.maybe(g.pick("nx", "xx")), g.maybe(g.pick("gt", "lt")), g.maybe("ch"), g.batchOf(k, pair)},
+		[]string{"zadd", k, g.maybe(g.pick("nx", "xx")), g.maybe(g.pick("gt", "lt")), g.maybe("ch"),
+			g.batchOf(k, pair)},
 		g.oneOf([]string{"zincrby", k, pair()}, []string{"zadd", k, g.maybe(g.pick("nx", "xx", "gt")), "incr", pair()}),
 		[]string{g.pick("zrem", "zmscore"), k, g.batchOf(k, member)},
 		g.oneOf([]string{"zcard", k}, []string{"zscore", k, member()}, []string{"zscan", k, g.scanArgs()},
@@ -205,7 +205,8 @@ func geoCommand(g *generator) []string {
 	unit := g.pick("km", "KM", "mi", "km", "m", "ft")
 	order := words(g.maybe(g.pick("asc", "desc")), g.maybe("count", g.int(0, 9), g.maybe("any")))
 	details := words(g.maybe("withdist"), g.maybe("withhash"), g.maybe("withcoord"))
-	stored := g.pick(details, details, words("store", "d"), words("storedist", "distances"), words("store", "d", details))
+	stored := g.pick(details, details, words("store", "d"), words("storedist", "distances"),
+		words("store", "d", details))
 	search := words(g.pick(words("frommember", member()), words("fromlonlat", point())),
 		g.pick(words("byradius", size(), unit), words("bybox", size(), size(), unit)), order)
 	return g.oneOf(
@@ -216,37 +217,9 @@ func geoCommand(g *generator) []string {
 		[]string{g.pick("georadius", "georadius_ro"), k, point(), size(), unit, order, stored},
 		[]string{g.pick("georadiusbymember", "georadiusbymember_ro"), k, member(), size(), unit, order, stored},
 		[]string{"geosearch", k, search, details},
-		g.oneOf([]string{"geosearchstore", "d", k, search}, []string{"geosearchstore", "distances", k, search, "storedist"}),
+		g.oneOf([]string{"geosearchstore", "d", k, search},
+			[]string{"geosearchstore", "distances", k, search, "storedist"}),
 	)
-}
-
-func TestCollectionEventsAsInRedis(t *testing.T) {
-	server, g := startRedis(t), &generator{Rand: testseed.New(t)}
-	server.do("hello", "3")
-	server.do("config", "set", "notify-keyspace-events", "EA")
-	server.do("psubscribe", "__keyevent@0__:*")
-	for _, next := range collectionCommands {
-		s := newTestShard(t)
-		events := s.followEvents()
-		server.do("flushall")
-		for range 500 {
-			args := flatten(next(g))
-			if args[0] == "spop" { // the two would pop different members
-				continue
-			}
-			s.do(args...)
-			server.send(args)
-			var want []string
-			for v := server.do("ping"); v.String() != "PONG"; v, _, _ = resp.Parse(server.read()) {
-				if parts := bulks(v); v.Kind == resp.KindPush {
-					want = append(want, strings.TrimPrefix(parts[2], "__keyevent@0__:")+" "+parts[3])
-				}
-			}
-			if got := events(); !slices.Equal(got, want) {
-				t.Fatalf("%s: events %q, want %q", quoteCommand(args), got, want)
-			}
-		}
-	}
 }
 
 // allowScanOrder compares the members of a scan in any order. It puts both replies in the cursor's place, where

@@ -3,6 +3,7 @@ package rediseval
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"math"
 	"slices"
@@ -166,17 +167,33 @@ func numbered(command string, i int) []string {
 	return strings.Fields(strings.ReplaceAll(command, "#", strconv.Itoa(i)))
 }
 
-// fill adds the members of the numbers [0, n), in a scattered order.
+// fill adds the members of the numbers [0, n). Each command adds those of a narrow range of hashes and scores, in a
+// scattered order. That leaves pages as full as a random order does, and writes far fewer of them.
 func (f family) fill(s *testShard, n int) {
-	const batch, prime = 1000, 7919
-	for from := 0; from < n; from += batch {
-		args := strings.Fields(f.add)[:2]
-		for i := from; i < min(from+batch, n); i++ {
-			args = append(args, numbered(f.add, i*prime%n)[2:]...)
+	const prime = 7919
+	batches := make([][]int, n/5000+1)
+	var key []byte
+	for i := range n {
+		key = appendHashedKey(key[:0], strconv.AppendInt([]byte("member:"), int64(i), 10))
+		batch := &batches[int(binary.BigEndian.Uint32(key))*len(batches)>>32]
+		*batch = append(*batch, i)
+	}
+	template, added := strings.Fields(f.add), 0
+	for _, batch := range batches {
+		args := slices.Clone(template[:2])
+		for j, i := range batch {
+			for _, word := range template[2:] {
+				if word == "#" { // a score or a value
+					args = append(args, strconv.Itoa(added+j*prime%len(batch)))
+				} else {
+					args = append(args, strings.Replace(word, "#", strconv.Itoa(i), 1))
+				}
+			}
 		}
 		if v := s.do(args...); v.Kind != resp.KindInt {
 			s.t.Fatalf("%s: %v", f.add, v)
 		}
+		added += len(batch)
 	}
 }
 
