@@ -47,8 +47,8 @@ type streamReader struct {
 	*decoder
 	version int
 	entries uint64
-	// top is the id of the last entry, and last the highest that was ever added.
-	top, last StreamID
+	// first and top are the ids of the first and the last entry, and last is the highest that was ever added.
+	first, top, last StreamID
 }
 
 func stream(version int) func(*decoder) {
@@ -124,7 +124,9 @@ func (s *streamReader) entry(p *packed, base StreamID, shared []element) {
 	if id.compare(s.top) <= 0 {
 		p.invalid()
 	}
-	s.top = id
+	if s.top = id; s.entries == 0 {
+		s.first = id
+	}
 	s.entries++
 	s.send()
 }
@@ -161,10 +163,15 @@ func (s *streamReader) groupCommand(subcommand string, words ...string) {
 
 func (s *streamReader) group() {
 	group, last, read := string(s.string()), s.id(), int64(-1)
-	if s.version >= 2 {
+	switch { // version 1 has no count of the entries read, which is known only at the ends of the stream
+	case s.version >= 2:
 		read = max(int64(s.length()), -1)
-	} else if last == s.last {
+	case last == s.last || s.entries == 0:
 		read = int64(s.entries)
+	case last.compare(s.first) < 0:
+		read = 0
+	case last == s.first:
+		read = 1
 	}
 	s.groupCommand("CREATE", group, last.String(), "ENTRIESREAD", strconv.FormatInt(read, 10))
 	var pending []Pending
