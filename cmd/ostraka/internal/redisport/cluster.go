@@ -68,7 +68,7 @@ func checkDatabases(cmd *redis.Command, args [][]byte) error {
 		return resp.Error("ERR MOVE is not allowed in cluster mode")
 	case "copy":
 		for i := 3; i+1 < len(args); i++ {
-			if is(args[i], "db") && string(args[i+1]) != "0" {
+			if db, _ := resp.ParseInt(args[i+1]); is(args[i], "db") && db != 0 {
 				return resp.Error("ERR Copying to another database is not allowed in cluster mode")
 			}
 		}
