@@ -58,6 +58,7 @@ type Tx struct {
 	moreKeys, moreBytes int64
 	moreCounts          map[uint16]KeyCounts
 	heldBytes           int
+	passed              int // see Passed
 
 	few    [txKeysFew]batchKey
 	buffer []byte
@@ -93,6 +94,7 @@ func (tx *Tx) Rollback() {
 		tx.keys, tx.notes, tx.byName = reused(tx.keys), reused(tx.notes), nil
 	}
 	tx.store, tx.orphans, tx.buffer, tx.moreKeys, tx.moreBytes, tx.heldBytes = nil, nil, tx.buffer[:0], 0, 0, 0
+	tx.passed = 0
 	transactions.Put(tx)
 }
 
@@ -116,6 +118,13 @@ func (tx *Tx) Version() Version { return tx.store.version + 1 }
 
 // Writes reports whether Commit would step the version.
 func (tx *Tx) Writes() bool { return len(tx.keys)+len(tx.notes) > 0 }
+
+// Passed returns how many items the transaction has gone through since the last call, in Ascend, in Each or under a
+// lease, with those that its caller was not shown. Replicas agree on it, except during Each.
+func (tx *Tx) Passed() (items int) {
+	items, tx.passed = tx.passed, 0
+	return items
+}
 
 // Alloc returns memory that is valid until the transaction ends. It is not zeroed.
 func (tx *Tx) Alloc(size int) []byte {
@@ -230,6 +239,7 @@ func (tx *Tx) leaseHolds(k *batchKey, size int) bool {
 		keys++
 		return true
 	})
+	tx.passed += keys
 	return leaseHolds(keys, size) == StatusOK
 }
 
@@ -252,6 +262,7 @@ func (tx *Tx) Delete(slot uint16, key []byte) {
 	tx.become(k, false, nil, false, life{})
 	if t := s.tables.of(slot); t.attached > 0 && k.live() {
 		s.eachAttached(t, slot, key, func(r *record) bool {
+			tx.passed++
 			if attached := tx.at(slot, r.key); attached.exists && attached.now.lease != nil {
 				tx.become(attached, false, nil, false, life{})
 			}
@@ -379,6 +390,7 @@ func (tx *Tx) Ascend(from, to []byte, fn func(key []byte, e Entry) bool) {
 func (tx *Tx) ascend(from, to []byte, fn func(key []byte, e Entry) bool) (more bool) {
 	within := func(key []byte) bool { return to == nil || bytes.Compare(key, to) < 0 }
 	var added []*batchKey
+	tx.passed += len(tx.keys)
 	for _, k := range tx.keys {
 		if k.held.ref == 0 && bytes.Compare(k.now.key, from) >= 0 && within(k.now.key) {
 			added = append(added, k)
@@ -415,6 +427,7 @@ func (tx *Tx) ascend(from, to []byte, fn func(key []byte, e Entry) bool) (more b
 func (tx *Tx) visit(ref arena.Ref, fn func(key []byte, e Entry) bool) (more bool) {
 	s := tx.store
 	r := s.items.record(ref)
+	tx.passed++
 	if len(tx.keys) > 0 {
 		if k := tx.written(s.index.Hash(r.key), r.key); k != nil {
 			return !k.exists || fn(r.key, tx.entry(&k.now))
@@ -428,6 +441,7 @@ func (tx *Tx) visit(ref arena.Ref, fn func(key []byte, e Entry) bool) (more bool
 func (tx *Tx) Each(slot uint16, fn func(key []byte, e Entry)) {
 	visit := func(key []byte, e Entry) bool { fn(key, e); return true }
 	written := tx.keys
+	tx.passed += len(written)
 	tx.store.eachRef(tx.store.served(slot), func(ref arena.Ref) { tx.visit(ref, visit) })
 	for _, k := range written {
 		if k.held.ref == 0 && k.exists && k.now.slot == slot {

@@ -42,9 +42,11 @@ const callWork = 256
 func (c *call) dispatch() {
 	mark := len(c.out.Buf)
 	if err := c.evaluate(); err != nil {
+		c.spend(len(c.out.Buf) - mark)
 		c.out.Buf = c.out.Buf[:mark]
 		c.out.Error(err.Error())
 	}
+	c.spendPassed()
 	c.spend(callWork + len(c.out.Buf) - mark)
 	c.checkReply()
 }

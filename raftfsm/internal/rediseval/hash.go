@@ -142,6 +142,7 @@ func hincrby(c *call) error {
 }
 
 func hincrbyfloat(c *call) error {
+	c.spend(2 * addFloatsWork)
 	zero, increment := []byte("0"), c.args[3]
 	// The increment is checked before the key, and its errors differ from the stored value's.
 	if f, err := parseFloat(increment); err == nil && math.IsInf(f, 0) {

@@ -123,6 +123,7 @@ func pfcount(c *call) error {
 	if _, err := h.mergeKeys(c, c.args[1:]); err != nil {
 		return err
 	}
+	c.spend(hllRegisters)
 	c.out.Int(h.count())
 	return nil
 }

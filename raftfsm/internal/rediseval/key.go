@@ -38,6 +38,8 @@ const (
 	keepDeadline = -1
 	// keyWork is what looking up a key or a page costs.
 	keyWork = 256
+	// copyWork is what copying a byte of a collection costs. No more can be paid for than a transaction may write.
+	copyWork = 8
 	// farDeadline and later ones are stored without the offset, which could make them overflow.
 	farDeadline = 1 << 62
 )
@@ -200,6 +202,7 @@ func (k *key) bytes() int64 {
 
 // copyTo gives another key the value and deadline of this one, in O(size).
 func (k *key) copyTo(dst *key) {
+	k.run.spend(int(k.pages.Bytes) * copyWork) // first: InsertAll gathers all entries in memory before it spends any
 	dst.reset(k.typ)
 	dst.value, dst.meta, dst.length = k.value, k.meta, k.length
 	if k.typ != store.TypeString {

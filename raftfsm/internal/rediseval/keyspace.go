@@ -77,12 +77,12 @@ func (c *call) visible(name []byte, e store.Entry) bool {
 
 // eachInSlot calls fn for the selected database's keys in a slot, in an order that must not show in a result.
 func (c *call) eachInSlot(slot shard.Slot, fn func(name []byte, e store.Entry)) {
-	c.spend(int(c.keysIn(slot)) * visitWork)
 	c.tx.Each(uint16(slot), func(stored []byte, e store.Entry) {
 		if db, name, ok := shard.SplitStoredKey(stored); ok && db == c.db && c.visible(name, e) {
 			fn(name, e)
 		}
 	})
+	c.spendPassed()
 }
 
 // ascendNames calls fn for a database's keys from a name on, in order, until it returns false. It reports whether it
@@ -90,7 +90,7 @@ func (c *call) eachInSlot(slot shard.Slot, fn func(name []byte, e store.Entry)) 
 func (c *call) ascendNames(db int, from []byte, fn func(name []byte, e store.Entry) bool) bool {
 	more := true
 	visit := func(stored []byte, e store.Entry) bool {
-		c.spend(visitWork)
+		c.spendPassed()
 		_, name, _ := shard.SplitStoredKey(stored)
 		more = fn(name, e)
 		return more

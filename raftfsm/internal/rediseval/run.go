@@ -189,6 +189,7 @@ func (r *run) exec(p *redis.Program) {
 		rest = r.next(rest)
 	}
 	r.out.EndArray(mark, n)
+	r.checkReply() // a snapshot could not hold a session's replies beyond ReplyBytesMax
 	r.spansSlots = r.keys.spansSlots()
 }
 
@@ -282,6 +283,9 @@ func (r *run) spend(bytes int) {
 		r.abort(errTooMuchWork)
 	}
 }
+
+// spendPassed counts the items that the store has gone through: pages, and expired or deleted keys, take time too.
+func (r *run) spendPassed() { r.spend(r.tx.Passed() * visitWork) }
 
 // checkReply aborts the transaction if the replies have outgrown their limit.
 func (r *run) checkReply() {

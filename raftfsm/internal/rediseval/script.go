@@ -187,6 +187,7 @@ func (c *call) storedScript(sha string) (source []byte, ok bool) {
 		source, ok = e.Value, true
 		return false
 	})
+	c.spendPassed()
 	c.spend(keyWork + len(source)/16)
 	return source, ok
 }

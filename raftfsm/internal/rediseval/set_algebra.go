@@ -128,6 +128,7 @@ func difference(o *operands) iter.Seq2[[]byte, float64] {
 // countCommon returns the size of the intersection, or limit if that is lower and not 0.
 func (o *operands) countCommon(limit int64) (n int64) {
 	for range intersection(o) {
+		o.c.spend(passWork)
 		if n++; n == limit {
 			break
 		}

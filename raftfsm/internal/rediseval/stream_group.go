@@ -73,7 +73,10 @@ func (g *streamGroup) put() {
 }
 
 // prefix returns what the group's keys of one kind begin with.
-func (g *streamGroup) prefix(kind byte) streamRecord { return streamRecord{kind}.withBytes(g.name) }
+func (g *streamGroup) prefix(kind byte) streamRecord {
+	g.s.c.spend(len(g.name)) // a command may copy a long name once for each of many ids
+	return streamRecord{kind}.withBytes(g.name)
+}
 
 func (g *streamGroup) consumerKey(name []byte) []byte {
 	return append(g.prefix(streamConsumerPrefix), name...)
