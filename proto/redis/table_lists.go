@@ -3,7 +3,9 @@ package redis
 var listCommands = group("list",
 	row("blmove", 6, Write|Grows|Blocking, "LMOVE, waiting for an element", at(1, rw), at(2, w)),
 	row("blmpop", -5, Write|Blocking, "LMPOP, waiting for an element", counted(2, rw)),
-	row("blpop", -3, Write|Blocking, "Pop the first element, waiting for one", between(1, -2, 1, rw)),
+	row("blpop", -3, Write|Blocking, "Pop the first element, waiting for one", between(1, -2, 1, rw)).
+		differs("As for all blocking commands, waiters are served in order only within one node, "+
+			"and a new command can overtake them."),
 	row("brpop", -3, Write|Blocking, "Pop the last element, waiting for one", between(1, -2, 1, rw)),
 	row("brpoplpush", 4, Write|Grows|Blocking, "RPOPLPUSH, waiting for an element", at(1, rw), at(2, w)),
 	row("lindex", 3, 0, "Get an element by position", at(1, r)),

@@ -108,6 +108,8 @@ type transaction struct {
 	spansSlots bool
 	// quiet drops keyspace events.
 	quiet bool
+	// readKeys is what READKEYS replies next; nil before the first.
+	readKeys [][]byte
 }
 
 var runs = sync.Pool{New: func() any { return new(run) }}

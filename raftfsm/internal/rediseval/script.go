@@ -113,6 +113,7 @@ func (h scriptHost) Call(protocol resp.Protocol, args [][]byte) []byte {
 	case !h.permits(command, args):
 		return []byte("-ERR ACL failure in script: No permissions to access a key\r\n")
 	}
+	h.noteReadKeys(args)
 	return h.invoke(protocol, args...)
 }
 

@@ -63,6 +63,7 @@ func (c *Conn) Block(cmd *redis.Command, args [][]byte) ([]byte, error) {
 	args, _, _ = resp.CutCommand(resp.AppendCommand(nil, args...), nil) // the connection reads on while it waits
 	command, _ := parseBlocked(cmd, args)
 	began := time.Now()
+	c.TakeCaching()
 	if err := command.resolveIDs(c.hub.ctx, c.session); err != nil {
 		return nil, err
 	}

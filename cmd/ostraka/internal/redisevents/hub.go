@@ -122,7 +122,7 @@ func (h *Hub) spawnLocked(run func()) bool {
 
 // Stats are the figures of INFO. They are about this front end.
 type Stats struct {
-	BlockedClients, BlockingKeys                                   int
+	BlockedClients, BlockingKeys, GroupKeys                        int
 	Channels, Patterns, ShardChannels                              int
 	TrackingClients, TrackingKeys, TrackingItems, TrackingPrefixes int
 	// Watches counts the open watches.
@@ -137,6 +137,14 @@ func (h *Hub) Stats() Stats {
 		Channels: len(h.pubsub.counts[channel]), Patterns: len(h.pubsub.counts[pattern]),
 		ShardChannels: len(h.pubsub.counts[shardChannel]), TrackingClients: len(h.tracking.trackers),
 		TrackingKeys: len(h.tracking.readers), TrackingItems: h.tracking.items, Watches: len(h.feeds)}
+	for _, lines := range h.blocking.lines {
+		for _, l := range lines {
+			if l.waiters[0].group != nil {
+				s.GroupKeys++
+				break
+			}
+		}
+	}
 	prefixes := make(map[string]struct{})
 	for c := range h.tracking.trackers {
 		for prefix := range c.tracker.prefixes {

@@ -42,6 +42,8 @@ type subscription struct {
 	sources []*feed
 	// held are the other feeds that it depends on: one that proves the user's right, and the configuration's.
 	held []*feed
+	// counted is cleared when an UNSUBSCRIBE begins. The messages under way are still delivered.
+	counted bool
 }
 
 // audience is where a feed's messages for one kind of subscription go.
@@ -205,13 +207,16 @@ func (k kind) unsubscribe(c *Conn, ctx context.Context, call Call) error {
 		}
 	}
 	sources := make(map[*feed]struct{})
+	h.mu.Lock()
 	for _, name := range names {
 		if s := c.subscriptions[k][string(name)]; s != nil {
+			h.pubsub.uncountLocked(s)
 			for _, f := range s.sources {
 				sources[f] = struct{}{}
 			}
 		}
 	}
+	h.mu.Unlock()
 	h.settle(ctx, sources) // PUBLISH has counted this subscriber for the messages that are under way
 
 	h.mu.Lock()
@@ -257,6 +262,7 @@ func (p *pubsub) addLocked(s *subscription) {
 		}
 		put(p.subscribers[a], s.name, c, struct{}{})
 	}
+	s.counted = true
 	p.counts[s.kind][s.name]++
 	c.hub.registry.touchLocked()
 }
@@ -271,11 +277,19 @@ func (p *pubsub) removeLocked(s *subscription) {
 			delete(p.subscribers, a)
 		}
 	}
+	p.uncountLocked(s)
+	s.releaseLocked()
+}
+
+func (p *pubsub) uncountLocked(s *subscription) {
+	if !s.counted {
+		return
+	}
+	s.counted = false
 	if p.counts[s.kind][s.name]--; p.counts[s.kind][s.name] == 0 {
 		delete(p.counts[s.kind], s.name)
 	}
-	s.releaseLocked()
-	c.hub.registry.touchLocked()
+	s.conn.hub.registry.touchLocked()
 }
 
 func (p *pubsub) changed(f *feed, changes []client.Change) {

@@ -53,13 +53,16 @@ func (c *Conn) Tracks() bool { return c.tracker != nil }
 // TakeCaching reports whether the keys that the next command reads are tracked. It must be called for each command or
 // transaction other than CLIENT's, because CLIENT CACHING holds only for one.
 func (c *Conn) TakeCaching() bool {
-	t := c.tracker
-	if t == nil || t.broadcast {
+	if c.tracker == nil {
 		return false
 	}
-	caching := t.caching
-	t.caching = false
-	return !(t.optIn && !caching || t.optOut && caching)
+	tracks := c.tracker.tracksNext()
+	c.tracker.caching = false
+	return tracks
+}
+
+func (t *tracker) tracksNext() bool {
+	return !(t.broadcast || t.optIn && !t.caching || t.optOut && t.caching)
 }
 
 // setTracking is CLIENT TRACKING.

@@ -25,6 +25,17 @@ func TestWritesOfAnyKindInvalidate(t *testing.T) {
 	c.expect("[invalidate nil]")
 }
 
+func TestAScriptsReadsAreTracked(t *testing.T) {
+	a, _ := twoFrontEnds(t)
+	c := a.dialRESP3()
+	c.do("client tracking on", "OK")
+	c.do(`eval "return redis.call('mget', KEYS[1], '{a}undeclared')" 2 {a}read {a}unread`,
+		"[nil nil]", "[invalidate [{a}undeclared]]")
+	a.dial().do("mset {a}unread 1 {a}read 1", "OK")
+	c.do("ping", "[invalidate [{a}read]]", "PONG")
+	c.refuse("evalsha 00 0", "NOSCRIPT")
+}
+
 func TestOptInAsRueidisUsesIt(t *testing.T) {
 	a, _ := twoFrontEnds(t)
 	c, writer := a.dialRESP3(), a.dial()

@@ -204,6 +204,8 @@ func (c *conn) dispatch(args [][]byte) {
 		c.runLocal(cmd, c.handlerOf(cmd), args)
 	case redisevents.Blocks(cmd, args):
 		c.runLocal(cmd, block, args)
+	case c.events.TracksScript(cmd):
+		c.runLocal(cmd, trackedScript, args)
 	default:
 		c.addToBatch(cmd, args, stale)
 	}
@@ -261,7 +263,7 @@ func (c *conn) reject(cmd *redis.Command, err error) {
 func (c *conn) runLocal(cmd *redis.Command, run handler, args [][]byte) {
 	c.runBatch()
 	c.takePushes()
-	if c.queued < 0 && cmd.Name != "multi" && !strings.HasPrefix(cmd.Name, "client|") {
+	if cmd.Is(redis.Local) && c.queued < 0 && cmd.Name != "multi" && !strings.HasPrefix(cmd.Name, "client|") {
 		c.events.TakeCaching()
 	}
 	c.replyStart = len(c.out.Buf)

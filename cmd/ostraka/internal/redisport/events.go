@@ -92,6 +92,17 @@ func block(c *conn, args [][]byte) error {
 	return c.noteFailure(err)
 }
 
+// trackedScript is the handler of scripts whose reads are tracked.
+func trackedScript(c *conn, args [][]byte) error {
+	cmd, _ := redis.Lookup(args) // it has passed once
+	if _, err := c.connect(cmd.Is(redis.Write)); err != nil {
+		return c.noteFailure(err)
+	}
+	reply, err := c.events.RunScript(c.ctx, cmd, args)
+	c.out.Buf = append(c.out.Buf, reply...)
+	return c.noteFailure(err)
+}
+
 // inSubscriberMode reports whether the connection could not tell a reply from a message.
 func (c *conn) inSubscriberMode() bool { return c.protocol == resp.RESP2 && c.events.Subscribed() }
 

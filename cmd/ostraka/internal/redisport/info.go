@@ -108,6 +108,7 @@ func infoClients(c *conn, t *infoText) {
 	t.add("blocked_clients:%d", events.BlockedClients)
 	t.add("tracking_clients:%d", events.TrackingClients)
 	t.add("total_blocking_keys:%d", events.BlockingKeys)
+	t.add("total_blocking_keys_on_nokey:%d", events.GroupKeys)
 }
 
 // memory is a node's use of memory. In the proxy it is that of the fullest node.
