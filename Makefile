@@ -159,6 +159,11 @@ check-compare: $(BIN)/staticcheck ## lint and test the bench/compare module
 	cd bench/compare && go vet ./... && $(BIN)/staticcheck ./... && go mod tidy -diff && go mod verify && \
 		env -u TMPDIR -u GOTMPDIR go test -timeout 10m ./... # it refuses to measure in memory, where .ci/run keeps the data of other tests
 
+# A module of its own too. Its tests skip what is not installed: see doc.go there.
+check-redis-clients: build $(BIN)/staticcheck ## run real Redis clients and job queues: OSTRAKA_TEST_JOBS (300)
+	cd cmd/ostraka/e2e/redisclients && go vet ./... && $(BIN)/staticcheck ./... && go mod tidy -diff && \
+		OSTRAKA_TEST_BINARY=$(CURDIR)/ostraka $(GOTEST) -timeout 20m .
+
 SCALE ?=
 bench-scale: build ## measure 3, 6 and 9 nodes with equal CPU quotas (2 min, needs root): SCALE='-cores 0.2'
 	mkdir -p data
@@ -232,7 +237,7 @@ fuzz: ## run each fuzz target for FUZZTIME (20s); findings go to testdata/fuzz
 check: lint check-generated check-api test check-rest cross ## run everything that CI runs
 
 check-rest: test-seeds test-invariants torture-smoke race
-	$(MAKE) --no-print-directory -j 2 check-compare check-dist # each waits about half of the time
+	$(MAKE) --no-print-directory -j 2 check-compare check-dist check-redis-clients # each waits about half of the time
 
 clean: ## remove the binary and the tools
 	rm -rf ostraka .bin

@@ -1,0 +1,204 @@
+package redisclients
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// waitMax bounds every wait: far more than anything takes.
+const waitMax = 5 * time.Minute
+
+// cluster is a running `ostraka dev`.
+type cluster struct {
+	t        *testing.T
+	basePort int
+
+	Endpoints []string `json:"endpoints"`
+	Nodes     []node   `json:"nodes"`
+}
+
+type node struct {
+	ID  string `json:"id"`
+	PID int    `json:"pid"`
+}
+
+func binary(t *testing.T) string {
+	path := os.Getenv("OSTRAKA_TEST_BINARY")
+	if path == "" {
+		t.Skip("needs $OSTRAKA_TEST_BINARY: run make check-redis-clients")
+	}
+	return path
+}
+
+func startCluster(t *testing.T, shards int) *cluster {
+	c := &cluster{t: t, basePort: freePorts(t)}
+	dev := exec.Command(binary(t), "dev", "--json", "--data-dir", t.TempDir(), "--shards", strconv.Itoa(shards),
+		"--base-port", strconv.Itoa(c.basePort))
+	stdout, err := dev.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	background(t, dev)
+	if err := json.NewDecoder(stdout).Decode(c); err != nil {
+		t.Fatal("ostraka dev: ", err)
+	}
+	return c
+}
+
+// portsPerCluster covers three nodes and a proxy.
+const portsPerCluster = 40
+
+// freePorts returns the first of some free ports, below those that the kernel gives to outgoing connections.
+func freePorts(t *testing.T) int {
+search:
+	for range 100 {
+		base := 28000 + rand.IntN(25)*portsPerCluster
+		for port := base; port < base+portsPerCluster; port++ {
+			l, err := net.Listen("tcp", loopback(port))
+			if err != nil {
+				continue search
+			}
+			l.Close()
+		}
+		return base
+	}
+	t.Fatal("no free ports")
+	return 0
+}
+
+func loopback(port int) string { return "127.0.0.1:" + strconv.Itoa(port) }
+
+// background runs a process until the test ends, and shows its stderr if the test has failed.
+func background(t *testing.T, cmd *exec.Cmd) {
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Signal(syscall.SIGTERM)
+		if cmd.Wait(); t.Failed() {
+			t.Logf("%s:\n%s", cmd, stderr.Bytes()[max(stderr.Len()-4000, 0):])
+		}
+	})
+}
+
+// run returns the output of a program that must succeed.
+func run(t *testing.T, stdin, program string, args ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stdin = strings.NewReader(stdin)
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, output)
+	}
+	return string(output)
+}
+
+// need skips a test unless a program and some files are installed.
+func need(t *testing.T, program string, files ...string) {
+	if _, err := exec.LookPath(program); err != nil {
+		t.Skip("needs ", program)
+	}
+	for _, file := range files {
+		if _, err := os.Stat(file); err != nil {
+			t.Skip("needs ", file)
+		}
+	}
+}
+
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for began := time.Now(); !done(); time.Sleep(50 * time.Millisecond) {
+		if time.Since(began) > waitMax {
+			t.Fatal("timed out waiting until ", what)
+		}
+	}
+}
+
+func (c *cluster) command(args ...string) *exec.Cmd {
+	return exec.Command(binary(c.t), append(args, "--endpoints", strings.Join(c.Endpoints, ","))...)
+}
+
+// startProxy returns the address of a proxy's Redis port.
+func (c *cluster) startProxy() string {
+	address := loopback(c.basePort + 32)
+	background(c.t, c.command("proxy", "--listen", loopback(c.basePort+30), "--redis-listen", address))
+	await(c.t, "the proxy listens", func() bool {
+		conn, err := net.Dial("tcp", address)
+		return err == nil && conn.Close() == nil
+	})
+	return address
+}
+
+type shardStatus struct {
+	ID     int      `json:"id"`
+	Leader string   `json:"leader"`
+	Ranges []string `json:"ranges"`
+}
+
+func (s shardStatus) has(slot int) bool {
+	return slices.ContainsFunc(s.Ranges, func(text string) bool {
+		var first, last int
+		fmt.Sscanf(text, "%d-%d", &first, &last)
+		return slot >= first && slot <= max(first, last)
+	})
+}
+
+// shardOf waits until the shard of a slot has a leader.
+func (c *cluster) shardOf(slot int) (found shardStatus) {
+	await(c.t, "the shard has a leader", func() bool {
+		var status struct{ Shards []shardStatus }
+		output, _ := c.command("cluster", "status", "--json").Output() // it fails while a node is down
+		json.Unmarshal(output, &status)
+		for _, s := range status.Shards {
+			if s.has(slot) {
+				found = s
+			}
+		}
+		return found.Leader != ""
+	})
+	return found
+}
+
+// killLeader kills the leader of a slot's shard, and starts it again once the shard has another.
+func (c *cluster) killLeader(slot int) {
+	leader := c.shardOf(slot).Leader
+	n := &c.Nodes[slices.IndexFunc(c.Nodes, func(n node) bool { return n.ID == leader })]
+	commandLine, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", n.PID))
+	if err == nil {
+		err = syscall.Kill(n.PID, syscall.SIGKILL)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	await(c.t, "another node leads", func() bool { return c.shardOf(slot).Leader != leader })
+	words := strings.Split(strings.TrimSuffix(string(commandLine), "\x00"), "\x00")
+	server := exec.Command(words[0], words[1:]...)
+	background(c.t, server)
+	n.PID = server.Process.Pid
+}
+
+func (c *cluster) reshard(shards int) {
+	await(c.t, "the cluster is resharded", func() bool { // it is refused while a node is starting
+		output, err := c.command("cluster", "reshard", "--shards", strconv.Itoa(shards)).CombinedOutput()
+		if err != nil {
+			c.t.Logf("reshard: %s", output)
+		}
+		return err == nil
+	})
+}
