@@ -88,7 +88,7 @@ func (run *redisImport) do(ctx context.Context, kv keyValue) error {
 	im := migrate.New(target, migrate.Options{RetryFor: run.flags.retryFor, Say: run.say})
 	work := func() error { return im.Live(ctx, run.source, run.flags.follow) }
 	if !migrate.IsURL(run.name) {
-		input, err := run.open()
+		input, err := run.open(ctx)
 		if err != nil {
 			return err
 		}
@@ -107,15 +107,16 @@ func (run *redisImport) do(ctx context.Context, kv keyValue) error {
 }
 
 // open checks a regular file before anything of it is imported.
-func (run *redisImport) open() (*importInput, error) {
+func (run *redisImport) open(ctx context.Context) (*importInput, error) {
 	input, err := run.a.openInput(run.name)
 	if err != nil || input.size < 0 {
 		return input, err
 	}
 	run.size = input.size
+	defer context.AfterFunc(ctx, func() { input.Close() })()
 	err = migrate.Check(input)
 	if input.Close(); err != nil {
-		return nil, hintedError{fmt.Errorf("%s: %w", run.name, err), "nothing was imported"}
+		return nil, hintedError{fmt.Errorf("%s: %w", run.name, cmp.Or(ctx.Err(), err)), "nothing was imported"}
 	}
 	return run.a.openInput(run.name)
 }
@@ -181,10 +182,10 @@ func (run *redisImport) conclude(s migrate.Status, took time.Duration, err error
 		return hintedError{fmt.Errorf("the import is incomplete: skipped %d", s.Skipped),
 			"all else was imported; docs/redis-migration.md says what to do about what is named above"}
 	}
-	return explainRedis(err)
+	return explainRedis(err, s)
 }
 
-func explainRedis(err error) error {
+func explainRedis(err error, s migrate.Status) error {
 	switch {
 	case err == nil:
 		return nil
@@ -196,6 +197,8 @@ func explainRedis(err error) error {
 		return hintedError{err, "the copy is now out of date: see \"When following stops\" in docs/redis-migration.md"}
 	case strings.Contains(err.Error(), "NOAUTH"), strings.Contains(err.Error(), "WRONGPASS"):
 		return hintedError{err, "put the password of the Redis into " + redisPasswordVariable + ", and its user into the URL"}
+	case s.Bytes == 0:
+		return hintedError{err, "nothing was imported; docs/redis-migration.md describes the sources"}
 	}
 	return hintedError{err, "the import is safe to repeat"}
 }

@@ -146,9 +146,10 @@ func (c *cluster) startProxy() string {
 }
 
 type shardStatus struct {
-	ID     int      `json:"id"`
-	Leader string   `json:"leader"`
-	Ranges []string `json:"ranges"`
+	ID        int      `json:"id"`
+	Leader    string   `json:"leader"`
+	Preferred string   `json:"preferred"`
+	Ranges    []string `json:"ranges"`
 }
 
 func (s shardStatus) has(slot int) bool {
@@ -159,13 +160,26 @@ func (s shardStatus) has(slot int) bool {
 	})
 }
 
+// shards returns none if the cluster does not answer.
+func (c *cluster) shards() []shardStatus {
+	var status struct{ Shards []shardStatus }
+	output, _ := c.command("cluster", "status", "--json").Output() // its exit code is not 0 while a node is down
+	json.Unmarshal(output, &status)
+	return status.Shards
+}
+
+// awaitBalance waits until each node is the primary of some slots, and stays that.
+func (c *cluster) awaitBalance() {
+	await(c.t, "the preferred nodes lead", func() bool {
+		shards := c.shards()
+		return len(shards) > 0 && !slices.ContainsFunc(shards, func(s shardStatus) bool { return s.Leader != s.Preferred })
+	})
+}
+
 // shardOf waits until the shard of a slot has a leader.
 func (c *cluster) shardOf(slot int) (found shardStatus) {
 	await(c.t, "the shard has a leader", func() bool {
-		var status struct{ Shards []shardStatus }
-		output, _ := c.command("cluster", "status", "--json").Output() // it fails while a node is down
-		json.Unmarshal(output, &status)
-		for _, s := range status.Shards {
+		for _, s := range c.shards() {
 			if s.has(slot) {
 				found = s
 			}
