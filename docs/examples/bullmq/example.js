@@ -14,8 +14,8 @@ const jobMilliseconds = Number(process.argv[4] ?? 0);
 const concurrency = 50;
 
 // BullMQ's scripts touch many keys. The hash tag keeps them on one shard.
-const options = { connection: new Redis(url, { maxRetriesPerRequest: null }), prefix: "{example}" };
-const queue = new Queue("mail", options);
+const options = { connection: new Redis(url, { maxRetriesPerRequest: null }), prefix: "{mail}" };
+const queue = new Queue("example", options);
 await queue.obliterate({ force: true }); // what an earlier run has left
 
 const runs = new Array(jobs).fill(0);
@@ -24,7 +24,7 @@ async function send(job) {
   if (jobMilliseconds > 0) await sleep(jobMilliseconds);
 }
 
-const worker = new Worker("mail", send, { ...options, concurrency });
+const worker = new Worker("example", send, { ...options, concurrency });
 await worker.waitUntilReady();
 const done = new Promise((resolve, reject) => {
   let completed = 0;

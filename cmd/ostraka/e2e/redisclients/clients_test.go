@@ -28,6 +28,7 @@ func (p port) flags(more ...string) []string {
 
 func TestClients(t *testing.T) {
 	c := startCluster(t, 3)
+	defer c.kill()
 	c.awaitBalance()
 	for _, client := range []struct {
 		name string

@@ -57,6 +57,13 @@ func startCluster(t *testing.T, shards int) *cluster {
 	return c
 }
 
+// kill saves the seconds that nodes spend on handing over their shards when all of them stop.
+func (c *cluster) kill() {
+	for _, n := range c.Nodes {
+		syscall.Kill(n.PID, syscall.SIGKILL)
+	}
+}
+
 // portsPerCluster covers three nodes and a proxy.
 const portsPerCluster = 40
 

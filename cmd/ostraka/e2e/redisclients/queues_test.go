@@ -21,7 +21,7 @@ const (
 	// workers is the concurrency of each queue; the BullMQ example has the same.
 	workers = 50
 	// workTime is how long the jobs take together at the least, so that they are still running during the faults.
-	workTime = 12 * time.Second
+	workTime = 10 * time.Second
 )
 
 // jobQueue runs jobs that take some time each. It calls started when it is connected, and returns an error unless each
@@ -29,7 +29,7 @@ const (
 type jobQueue func(t *testing.T, address string, jobs int, each time.Duration, started func()) error
 
 // asynqDatabase lies in one slot, which a reshard to two shards moves.
-const asynqDatabase, asynqSlot = 15, 15000
+const asynqDatabase, asynqSlot = 1, 1000
 
 func TestAsynqThroughFaults(t *testing.T) { throughFaults(t, asynqSlot, runAsynq) }
 
@@ -37,7 +37,7 @@ const bullMQExample = "../../../../docs/examples/bullmq/"
 
 func TestBullMQThroughFaults(t *testing.T) {
 	need(t, "node", bullMQExample+"node_modules")
-	const slot = 15350 // of the hash tag {example}
+	const slot = 4247 // of the hash tag {mail}
 	throughFaults(t, slot, runBullMQ)
 }
 
@@ -50,6 +50,7 @@ func throughFaults(t *testing.T, slot int, queue jobQueue) {
 		t.Fatal("OSTRAKA_TEST_JOBS must be a positive number")
 	}
 	c := startCluster(t, 1)
+	defer c.kill()
 	address, started, done := c.startProxy(), make(chan struct{}), make(chan error, 1)
 	each := workTime * workers / time.Duration(max(jobs, workers))
 	go func() { done <- queue(t, address, jobs, each, func() { close(started) }) }()
