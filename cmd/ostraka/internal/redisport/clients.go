@@ -17,7 +17,9 @@ const (
 )
 
 // RetryBudget lets all connections that share a client retry at once after a failover.
-func RetryBudget() client.Option { return client.WithRetryBudget(2*DefaultConnectionsMax, 2*DefaultConnectionsMax) }
+func RetryBudget() client.Option {
+	return client.WithRetryBudget(2*DefaultConnectionsMax, 2*DefaultConnectionsMax)
+}
 
 const errTooManyUsers = resp.Error("ERR too many different users are logged in at this node")
 
