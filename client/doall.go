@@ -78,6 +78,8 @@ type group struct {
 	slot  shard.Slot
 	count int
 	flags redis.Flags
+	// computesKeys is set only for an atomic program.
+	computesKeys bool
 }
 
 // step answers at least one command, unless it has to be tried again. An error is that of all remaining commands.
@@ -144,7 +146,7 @@ func (s *sequence) nextGroup(m *shard.Map) (g group) {
 	size := 0
 	for size < len(s.rest) && g.count < s.countMax {
 		c, rest, err := s.decode(s.rest[size:])
-		if err != nil || spreads[c.Name] != nil || c.Is(redis.PerKey) && s.spansShards(m, c) {
+		if err != nil || spreads[c.Name] != nil || c.Is(redis.PerKey) && s.spansShards(m, s.program.Database, c) {
 			break
 		}
 		slot, end := s.slotOf(c), len(s.rest)-len(rest)
@@ -170,18 +172,41 @@ func (s *sequence) slotOf(c *redis.Command) shard.Slot {
 	return shard.SlotIn(s.program.Database, nil)
 }
 
-// spansShards reports whether the keys of the command in s.args are on several shards.
-func (s *sequence) spansShards(m *shard.Map, c *redis.Command) bool {
+// spansShards reports whether the keys of the command in s.args are on several shards, if db is selected.
+func (s *sequence) spansShards(m *shard.Map, db int, c *redis.Command) bool {
 	if len(m.Shards()) == 1 {
 		return false
 	}
-	id := m.ShardOf(s.slotOf(c))
+	slot, _ := c.Slot(db, s.args)
+	id, target := m.ShardOf(slot), s.targetDatabase(db, c)
 	for key := range c.Keys(s.args) {
-		if m.ShardOf(shard.SlotIn(s.program.Database, s.args[key.Index])) != id {
+		name := s.args[key.Index]
+		if key.Read && m.ShardOf(shard.SlotIn(db, name)) != id ||
+			key.Write && m.ShardOf(shard.SlotIn(target, name)) != id {
 			return true
 		}
 	}
 	return false
+}
+
+// targetDatabase returns the database that the command in s.args selects, or moves or copies to. For any other
+// command, and for a bad number, it is db.
+func (s *sequence) targetDatabase(db int, c *redis.Command) int {
+	var number []byte
+	switch c.Name {
+	case "select", "move":
+		number = s.args[len(s.args)-1]
+	case "copy":
+		for i := 3; i+1 < len(s.args); i++ {
+			if bytes.EqualFold(s.args[i], []byte("db")) {
+				number = s.args[i+1]
+			}
+		}
+	}
+	if n, ok := resp.ParseInt(number); ok && 0 <= n && n < shard.Databases {
+		return int(n)
+	}
+	return db
 }
 
 func (s *sequence) send(ctx context.Context, g group) ([]byte, error) {
@@ -217,12 +242,17 @@ func isCrossSlot(raw []byte) bool { return bytes.HasPrefix(raw, []byte("-CROSSSL
 func (s *sequence) retriesCommand(ctx context.Context) bool {
 	c, _, err := s.decode(s.rest)
 	switch {
-	case err != nil, c.Is(redis.Script): // it may have touched undeclared keys, or have made the reply up
+	case err != nil, computesKeys(c):
 		return false
-	case s.spansShards(s.c.Map(), c):
+	case s.spansShards(s.c.Map(), s.program.Database, c):
 		return c.Is(redis.PerKey) // the map has changed, and the command can be split
 	}
 	return s.moving.wait(ctx, s.c)
+}
+
+// computesKeys reports whether a command may touch keys that it does not declare. Its CROSSSLOT is then final.
+func computesKeys(c *redis.Command) bool {
+	return c.Is(redis.Script) || c.Name == "sort" || c.Name == "sort_ro"
 }
 
 // moveWait paces the retries of a command that got CROSSSLOT although the map has its keys on one shard. One of their
@@ -273,7 +303,7 @@ func (s *sequence) doAtomic(ctx context.Context) ([]byte, error) {
 			return replyTo(err)
 		}
 		raw, err := s.send(ctx, g)
-		if err != nil || !isCrossSlot(raw) || g.flags&redis.Script != 0 || !s.moving.wait(ctx, s.c) {
+		if err != nil || !isCrossSlot(raw) || g.computesKeys || !s.moving.wait(ctx, s.c) {
 			return raw, err
 		}
 	}
@@ -297,8 +327,10 @@ func (s *sequence) atomicGroup(m *shard.Map) (g group, err error) {
 		if c, rest, err = s.decode(rest); err != nil {
 			return g, err
 		}
-		g.flags |= c.Flags
-		if sp := spreads[c.Name]; sp != nil {
+		g.flags, g.computesKeys = g.flags|c.Flags, g.computesKeys || computesKeys(c)
+		if c.Name == "select" {
+			db = s.targetDatabase(db, c)
+		} else if sp := spreads[c.Name]; sp != nil {
 			for _, slot := range sp.slots(m, db) {
 				need(slot)
 			}
@@ -308,7 +340,7 @@ func (s *sequence) atomicGroup(m *shard.Map) (g group, err error) {
 			}
 		} else if ok {
 			need(slot)
-			together = together && !s.spansShards(m, c)
+			together = together && !s.spansShards(m, db, c)
 		}
 	}
 	if !together {
