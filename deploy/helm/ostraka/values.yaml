@@ -32,6 +32,12 @@ tls:
   # More host names and IP addresses for the nodes' certificates.
   extraHosts: []
 
+redis:
+  # Serve Redis clients on port 7402, and Redis Cluster clients on 7403.
+  enabled: false
+  # Without TLS nobody logs in, and the ports refuse other pods unless this is set.
+  allowAnonymous: false
+
 backup:
   # In cron syntax, such as "0 3 * * *". Empty: no backups.
   schedule: ""

@@ -10,6 +10,10 @@ spec:
     {{- include "ostraka.nodeLabels" . | nindent 4 }}
   ports:
     - {name: grpc, port: 7400, targetPort: grpc}
+    {{- if .Values.redis.enabled }}
+    - {name: redis, port: 7402, targetPort: redis}
+    - {name: redis-cluster, port: 7403, targetPort: redis-cluster}
+    {{- end }}
 ---
 # A host name for each node. Nodes must reach each other in order to become ready.
 apiVersion: v1

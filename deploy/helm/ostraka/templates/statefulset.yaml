@@ -72,6 +72,11 @@ spec:
             - --listen=0.0.0.0:7400
             - --advertise=$(POD_NAME).{{ $domain }}:7400
             - --http-listen=0.0.0.0:7401
+            {{- if .Values.redis.enabled }}
+            - --redis-listen=0.0.0.0:7402
+            - --redis-cluster-listen=0.0.0.0:7403
+            - --redis-allow-anonymous={{ .Values.redis.allowAnonymous }}
+            {{- end }}
             - --bootstrap-expect=3
             - --peers={{ $founders }}
             - --join={{ $founders }}
@@ -99,6 +104,10 @@ spec:
           ports:
             - {name: grpc, containerPort: 7400}
             - {name: http, containerPort: 7401}
+            {{- if .Values.redis.enabled }}
+            - {name: redis, containerPort: 7402}
+            - {name: redis-cluster, containerPort: 7403}
+            {{- end }}
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
