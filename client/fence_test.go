@@ -89,8 +89,8 @@ func TestFenceKeepsALateWriteFromLanding(t *testing.T) {
 			_, answered = frame.(*http2.DataFrame)
 		}
 		got, err := c.Get(ctx, []byte(key))
-		if want := map[bool]string{false: "late", true: "old"}[fenced]; err != nil || string(got.Data) != want {
-			t.Errorf("%s: %q, %v; want %q", key, got.Data, err, want)
+		if want := map[bool]string{false: "late", true: "old"}[fenced]; err != nil || string(got.Value) != want {
+			t.Errorf("%s: %q, %v; want %q", key, got.Value, err, want)
 		}
 	}
 }

@@ -124,8 +124,9 @@ func TestChildrenRunAndStop(t *testing.T) {
 	t.Setenv("OSTRAKA_ID", "not for the nodes")
 	c, nodes, l := start(t, 2, "--zone", "z")
 	l.await(t,
-		fmt.Sprintf("[n1] started with --id n1 --data-dir %s --listen %s --http-listen %s --peers %s --zone z; OSTRAKA_ID is \"\"\n",
-			nodes[0].DataDir, nodes[0].Address, nodes[0].HTTP, nodes[1].Address),
+		fmt.Sprintf("[n1] started with --id n1 --data-dir %s --listen %s --http-listen %s --redis-listen %s "+
+			"--redis-cluster-listen %s --peers %s --zone z; OSTRAKA_ID is \"\"\n",
+			nodes[0].DataDir, nodes[0].Address, nodes[0].HTTP, nodes[0].Redis, nodes[0].RedisCluster, nodes[1].Address),
 		"[n2] started")
 	if killed := c.Stop(time.Minute); killed != nil {
 		t.Errorf("killed %v", killed)
