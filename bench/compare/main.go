@@ -39,6 +39,9 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err == nil && opts.failovers > 0 {
 		return exitStatus(ctx, compareFailovers(ctx, opts, stdout, stderr), stderr)
 	}
+	if err == nil && opts.redisProtocol {
+		return exitStatus(ctx, compareProtocol(ctx, opts, stdout, stderr), stderr)
+	}
 	var result *report
 	if err == nil {
 		result, err = run(ctx, opts, stderr)

@@ -41,9 +41,11 @@ type options struct {
 	etcdConnections         int
 	etcdEndpoints           string
 	// failovers is how often the leader is killed, instead of load; 0: load.
-	failovers   int
-	redisServer string
-	redisClient string
+	failovers int
+	// redisProtocol runs redis-benchmark against Ostraka's Redis port and Redis instead.
+	redisProtocol bool
+	redisServer   string
+	redisClient   string
 }
 
 // keySize in bytes.
@@ -108,6 +110,7 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	set.StringVar(&opts.redisClient, "redis-client", redisPerCaller,
 		"client of the system redis: per-caller, a connection for each; or joined, as redis-joined always has")
 	set.IntVar(&opts.failovers, "failovers", 0, "instead of throughput, measure how long writes stall after this many kills of etcd's and Ostraka's leaders")
+	set.BoolVar(&opts.redisProtocol, "redis-protocol", false, "instead, drive Ostraka's Redis port and Redis with the same redis-benchmark")
 	quick := set.Bool("quick", false, "a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
 
 	if err := set.Parse(args); err != nil {

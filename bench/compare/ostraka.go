@@ -25,6 +25,8 @@ type ostraka struct {
 	args []string
 	// procs are the processors that each may use at once; 0: all.
 	procs int
+	// redis turns on the nodes' Redis ports.
+	redis bool
 
 	cluster   *cluster.Cluster
 	client    *client.Client
@@ -46,7 +48,7 @@ func (o *ostraka) start(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	o.cluster, err = cluster.Start(ctx, cluster.Options{
-		Binary: binary, Dir: dir, Nodes: nodesPerSystem, Shards: o.shards, ServerArgs: o.args,
+		Binary: binary, Dir: dir, Nodes: nodesPerSystem, Shards: o.shards, ServerArgs: o.args, Redis: o.redis,
 		Wrap: func(string) []string { return cluster.Limit(o.procs) }})
 	if err != nil {
 		return err

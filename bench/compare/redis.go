@@ -85,39 +85,48 @@ func (r *redis) startNodes(ctx context.Context, server, dir string) (err error) 
 		return err
 	}
 	for i, address := range r.addresses {
-		host, port, err := net.SplitHostPort(address)
-		if err != nil {
-			return err
-		}
-		name := fmt.Sprintf("n%d", i+1)
-		data := filepath.Join(dir, name)
+		data := filepath.Join(dir, fmt.Sprintf("n%d", i+1))
 		if err := os.Mkdir(data, 0o755); err != nil {
 			return err
 		}
-		line := []string{server, "--bind", host, "--port", port, "--dir", data, "--daemonize", "no",
-			"--appendonly", "yes", "--appendfsync", "always",
-			"--save", "", // the append-only file is what counts; snapshots beside it would only cost
-			"--repl-diskless-sync-delay", "0"} // the first copy is of nothing
+		var more []string
 		if i > 0 {
-			line = append(line, "--replicaof", primaryHost, primaryPort)
+			more = []string{"--replicaof", primaryHost, primaryPort}
 		}
-		node, err := proc.Start(proc.Spec{Name: "redis " + name, Line: line, Dir: data, LogPath: data + ".log"})
+		node, err := startRedis(server, address, data, more...)
 		if err != nil {
 			return err
 		}
 		r.nodes = append(r.nodes, node)
 	}
 	for _, address := range r.addresses {
-		err := r.nodes.Await(ctx, "redis-server listens", func(ctx context.Context) (bool, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address) // go-redis would log each failure
-			return err == nil && conn.Close() == nil, err
-		})
-		if err != nil {
+		if err := awaitListener(ctx, r.nodes, address); err != nil {
 			return err
 		}
 		r.control = append(r.control, newRedisClient(address, 1))
 	}
 	return nil
+}
+
+// startRedis starts a server that syncs every write.
+func startRedis(server, address, data string, more ...string) (*proc.Process, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	line := []string{server, "--bind", host, "--port", port, "--dir", data, "--daemonize", "no",
+		"--appendonly", "yes", "--appendfsync", "always",
+		"--save", "", // the append-only file is what counts; snapshots beside it would only cost
+		"--repl-diskless-sync-delay", "0"} // the first copy is of nothing
+	return proc.Start(proc.Spec{Name: "redis " + filepath.Base(data), Line: append(line, more...), Dir: data,
+		LogPath: data + ".log"})
+}
+
+func awaitListener(ctx context.Context, nodes proc.Group, address string) error {
+	return nodes.Await(ctx, "redis-server listens", func(ctx context.Context) (bool, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address) // go-redis would log each failure
+		return err == nil && conn.Close() == nil, err
+	})
 }
 
 // checkSync makes sure that a node syncs each write.

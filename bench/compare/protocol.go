@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/ostraka-db/ostraka/bench"
+	"github.com/ostraka-db/ostraka/bench/cluster"
+	"github.com/ostraka-db/ostraka/bench/internal/proc"
+	"github.com/ostraka-db/ostraka/bench/internal/stats"
+)
+
+const (
+	protocolConnections = 64
+	// protocolMembers is how many commands fill a collection whose memory is compared.
+	protocolMembers = 200_000
+)
+
+// protocolComparison drives Ostraka's Redis port and Redis with the same clients.
+type protocolComparison struct {
+	opts      *options
+	benchmark string // the path of redis-benchmark
+	// ours is the port of the node that leads the first shard. single is one Redis that syncs every write.
+	ours, single string
+	replicated   *redis
+	table        *tabwriter.Writer
+}
+
+// compareProtocol prints Ostraka's rates and memory as ratios to Redis's.
+func compareProtocol(ctx context.Context, opts *options, stdout, progress io.Writer) (err error) {
+	if err := os.MkdirAll(opts.dir, 0o755); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(opts.dir, "protocol-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	c := &protocolComparison{opts: opts, table: tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)}
+	stop, err := c.start(ctx, dir)
+	defer func() { err = errors.Join(err, stop()) }()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(c.table, "%d connections, Redis %s\tOstraka\tRedis\tratio (range)\n", protocolConnections, c.replicated.version)
+	for _, pipeline := range []int{1, 16} {
+		for _, test := range []string{"set", "get", "hset", "lpush", "zadd"} {
+			name := fmt.Sprintf("%s/s, pipeline %d", strings.ToUpper(test), pipeline)
+			fmt.Fprintln(progress, name)
+			rate := func(address string) (float64, error) { return c.rate(ctx, address, test, pipeline) }
+			if err := c.row(name, opts.rounds, c.single, rate); err != nil {
+				return err
+			}
+		}
+	}
+	err = c.row("SET and WAITAOF/s, Redis with 2 replicas", opts.rounds, c.replicated.addresses[0],
+		func(address string) (float64, error) { return c.replicatedRate(ctx, address) })
+	for _, test := range []string{"hset", "lpush", "sadd", "zadd"} {
+		if err == nil {
+			err = c.row("bytes a member, "+strings.ToUpper(test), 1, c.single,
+				func(address string) (float64, error) { return c.memberBytes(ctx, address, test) })
+		}
+	}
+	return errors.Join(err, c.table.Flush())
+}
+
+// start starts all three systems. stop is valid after an error too.
+func (c *protocolComparison) start(ctx context.Context, dir string) (stop func() error, err error) {
+	ctx, cancel := context.WithTimeout(ctx, startMax)
+	defer cancel()
+	ours, single := newSystem(nameOstraka, c.opts).(*ostraka), proc.Group{}
+	ours.redis = true
+	c.replicated = &redis{server: c.opts.redisServer, client: redisPerCaller, connectionsMax: protocolConnections}
+	stop = func() error { return errors.Join(ours.stop(), single.Stop(), c.replicated.stop()) }
+	for _, name := range []string{"ostraka", "single", "replicated"} {
+		err = errors.Join(err, os.Mkdir(filepath.Join(dir, name), 0o755))
+	}
+	if err = errors.Join(err, c.replicated.start(ctx, filepath.Join(dir, "replicated"))); err != nil {
+		return stop, err
+	}
+	server, _ := exec.LookPath(c.opts.redisServer)
+	if server, err = filepath.Abs(server); err != nil {
+		return stop, err
+	}
+	c.benchmark = filepath.Join(filepath.Dir(server), "redis-benchmark")
+	if c.single, err = cluster.FreeAddress(); err != nil {
+		return stop, err
+	}
+	node, err := startRedis(server, c.single, filepath.Join(dir, "single"))
+	if err != nil {
+		return stop, err
+	}
+	single = append(single, node)
+	if err = errors.Join(awaitListener(ctx, single, c.single), ours.start(ctx, filepath.Join(dir, "ostraka"))); err != nil {
+		return stop, err
+	}
+	status, err := ours.cluster.AwaitStatus(ctx, cluster.Led)
+	if err == nil {
+		c.ours = ours.cluster.Node(string(status.Shards[0].Leader)).RedisAddress
+	}
+	return stop, err
+}
+
+// row measures Ostraka and a Redis in turn, and adds their medians and the ratios of the rounds to the table.
+func (c *protocolComparison) row(name string, rounds int, theirs string, measure func(string) (float64, error)) error {
+	var figures [2][]float64
+	var ratios []float64
+	for round := range rounds {
+		for turn := range 2 {
+			i := (round + turn) % 2
+			figure, err := measure([]string{c.ours, theirs}[i])
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			figures[i] = append(figures[i], figure)
+		}
+		ratios = append(ratios, figures[0][round]/figures[1][round])
+	}
+	r := stats.Summarize(ratios)
+	_, err := fmt.Fprintf(c.table, "%s\t%.0f\t%.0f\t%.2f (%.2f-%.2f)\n", name, stats.Median(figures[0]),
+		stats.Median(figures[1]), r.Median, r.Min, r.Max)
+	return err
+}
+
+// rate runs one test for about the duration of a measurement. redis-benchmark takes a number of requests, so a short
+// run, which is also the warm-up, estimates that.
+func (c *protocolComparison) rate(ctx context.Context, address, test string, pipeline int) (float64, error) {
+	estimate, err := c.run(ctx, address, test, pipeline, 5000*pipeline, c.opts.keys)
+	if err != nil {
+		return 0, err
+	}
+	return c.run(ctx, address, test, pipeline, int(estimate*c.opts.duration.Seconds()), c.opts.keys)
+}
+
+// run returns the requests a second of one run of redis-benchmark, which fails at an error reply.
+func (c *protocolComparison) run(ctx context.Context, address, test string, pipeline, requests, keys int) (float64, error) {
+	host, port, _ := net.SplitHostPort(address)
+	out, _, err := proc.Output(ctx, c.benchmark, "-h", host, "-p", port, "--csv", "-t", test,
+		"-c", strconv.Itoa(protocolConnections), "-P", strconv.Itoa(pipeline), "-n", strconv.Itoa(max(requests, 1000)),
+		"-r", strconv.Itoa(keys), "-d", strconv.Itoa(c.opts.valueSize))
+	if err != nil {
+		return 0, err
+	}
+	rows, err := csv.NewReader(strings.NewReader(string(out))).ReadAll()
+	if err != nil || len(rows) != 2 || len(rows[1]) < 2 {
+		return 0, fmt.Errorf("redis-benchmark printed %q", out)
+	}
+	return strconv.ParseFloat(rows[1][1], 64)
+}
+
+// replicatedRate is that of writes which each wait for a replica's disk. redis-benchmark cannot pair two commands.
+func (c *protocolComparison) replicatedRate(ctx context.Context, address string) (float64, error) {
+	target := newPerCaller(address, c.replicated.wait, protocolConnections)
+	result, err := bench.Run(ctx, c.opts.load(cell{Workload: writes, Callers: protocolConnections}, 0), target)
+	if err == nil && result.Errors > 0 {
+		err = fmt.Errorf("%d writes failed", result.Errors)
+	}
+	return result.OpsPerSecond, errors.Join(err, target.close())
+}
+
+// collections are the keys that redis-benchmark's tests write, and the commands that count their members.
+var collections = map[string]struct{ key, count string }{"hset": {"myhash", "HLEN"}, "lpush": {"mylist", "LLEN"},
+	"sadd": {"myset", "SCARD"}, "zadd": {"myzset", "ZCARD"}}
+
+// memberBytes fills a collection, and returns its MEMORY USAGE for each member.
+func (c *protocolComparison) memberBytes(ctx context.Context, address, test string) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	control, collection := newRedisClient(address, 1), collections[test]
+	defer control.Close()
+	if err := control.Del(ctx, collection.key).Err(); err != nil {
+		return 0, err
+	}
+	if _, err := c.run(ctx, address, test, 16, protocolMembers, 1<<30); err != nil {
+		return 0, err
+	}
+	bytes, err := control.MemoryUsage(ctx, collection.key, 0).Result()
+	members, countErr := control.Do(ctx, collection.count, collection.key).Int64()
+	return float64(bytes) / float64(members), errors.Join(err, countErr)
+}
