@@ -18,7 +18,7 @@ const module = "github.com/ostraka-db/ostraka/"
 // mayImport says what each folder's code may import of this module. A folder may import from its own top-level folder
 // too, unless it is an internal package with a row of its own. Tests may import more.
 var mayImport = map[string][]string{
-	"cmd":     {"server", "client", "bench", "raftfsm/wal", "proto/certs", "proto/rdb"},
+	"cmd":     {"server", "client", "bench", "raftfsm/wal", "proto/certs", "proto/rdb", "proto/redis", "proto/resp", "shard"},
 	"bench":   {"client", "proto/certs"},
 	"server":  {"raftfsm", "store", "shard", "proto"},
 	"raftfsm": {"store", "shard", "proto"},

@@ -109,6 +109,13 @@ func TestDoAll(t *testing.T) {
 	if v, err := c.Do(t.Context(), "lpos", "none", large); err != nil || !v.IsNull() {
 		t.Errorf("a large read: %v, %v", v, err)
 	}
+	half := strings.Repeat("v", 5<<20) // a program may be larger than a value
+	if v, err := c.Do(t.Context(), "mset", "{a}1", half, "{a}2", half); err != nil {
+		t.Errorf("two large values: %v, %v", v, err)
+	}
+	if _, err := c.Do(t.Context(), "set", "a", half+half); !errors.Is(err, client.ErrLimit) {
+		t.Errorf("a value over the limit: %v", err)
+	}
 	if node, ok := c.Leader(c.ShardOf([]byte("a"))); !ok || node != "n1" {
 		t.Errorf("the leader is %q", node)
 	}
@@ -258,6 +265,16 @@ func expectForwarding(t *testing.T, cluster *clienttest.Cluster) {
 		batch, err := pb.NewKVClient(conn).Batch(t.Context(), &pb.BatchRequest{Ops: []*pb.Op{{Op: &pb.Op_Query{Query: query}}}})
 		if err != nil || string(batch.GetResults()[0].GetQuery().GetReplies()) != want {
 			t.Errorf("query in a batch: %v, %v", batch, err)
+		}
+		pipeline, err := pb.NewKVClient(conn).Pipeline(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		run := &pb.Op{Op: &pb.Op_Run{Run: &pb.RunRequest{Key: key, Program: programOf(1, "incr n").Append(nil)}}}
+		sendErr := pipeline.Send(&pb.PipelineRequest{Calls: []*pb.PipelineCall{{Op: run}}})
+		if got, err := pipeline.Recv(); errors.Join(sendErr, err, pipeline.CloseSend()) != nil ||
+			string(got.GetAnswers()[0].GetResult().GetRun().GetReplies()) != want {
+			t.Errorf("run in a pipeline: %v, %v", got, err)
 		}
 		query.Program = programOf(1, "del l").Append(nil)
 		if _, err := commands.Query(t.Context(), query); err == nil {

@@ -95,3 +95,24 @@ func TestWatchesOfReservedKeysAgainstEveryRole(t *testing.T) {
 		}
 	})
 }
+
+func TestScriptsHaveTheCallersRights(t *testing.T) {
+	skipIfShort(t)
+	withCluster(t, func(c *cluster) {
+		for _, row := range []struct {
+			user, script string
+			allowed      bool
+		}{
+			{"app", "return(redis.call('set','app/{t}x',1))", true},
+			{"app", "return(redis.call('set','other{t}',1))", false},
+			{"app", "return(redis.call('flushdb'))", false},
+			{"root", "return(redis.call('set','other{t}',1))", true},
+		} {
+			request := runOf(0, "eval "+row.script+" 0").GetRun()
+			got := value(pb.NewCommandsClient(c.as(row.user, 0)).Run(c.ctx, request)).GetReplies()
+			if row.allowed != (string(got) == "+OK\r\n") {
+				c.Errorf("%s by %s: %q", row.script, row.user, got)
+			}
+		}
+	})
+}
