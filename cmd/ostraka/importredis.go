@@ -76,9 +76,9 @@ func (a *app) importRedis(set *pflag.FlagSet, f *importFlags, name string) (_ ca
 }
 
 // recordFlags are the flags of import that are about files of records.
-var recordFlags = []string{"encoding", "delimiter", "tsv-dialect", "no-header", "skip-lines", "trim-space", "key-column",
-	"value-column", "ttl-column", "ttl-unit", "ignore-column", "ttl", "line-bytes-max", "on-error", "batch",
-	"concurrency", "resume", "state"}
+var recordFlags = []string{"encoding", "delimiter", "tsv-dialect", "no-header", "skip-lines", "trim-space",
+	"key-column", "value-column", "ttl-column", "ttl-unit", "ignore-column", "ttl", "line-bytes-max", "on-error",
+	"batch", "concurrency", "resume", "state"}
 
 func (run *redisImport) do(ctx context.Context, kv keyValue) error {
 	target, ok := kv.(migrate.Target)
@@ -190,13 +190,14 @@ func explainRedis(err error, s migrate.Status) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, migrate.ErrNoReplication):
-		return hintedError{err, "allow PSYNC and REPLCONF for this user, or stop the writers and import without --follow"}
+		return hintedError{err, "allow PSYNC and REPLCONF, or stop the writers and import without --follow"}
 	case errors.Is(err, migrate.ErrBehind):
-		return hintedError{err, "raise repl-backlog-size and client-output-buffer-limit, empty the target, and start over"}
+		return hintedError{err,
+			"raise repl-backlog-size and client-output-buffer-limit, empty the target, and start over"}
 	case errors.Is(err, migrate.ErrCannotApply):
 		return hintedError{err, "the copy is now out of date: see \"When following stops\" in docs/redis-migration.md"}
 	case strings.Contains(err.Error(), "NOAUTH"), strings.Contains(err.Error(), "WRONGPASS"):
-		return hintedError{err, "put the password of the Redis into " + redisPasswordVariable + ", and its user into the URL"}
+		return hintedError{err, "put Redis's password into " + redisPasswordVariable + ", and its user into the URL"}
 	case s.Bytes == 0:
 		return hintedError{err, "nothing was imported; docs/redis-migration.md describes the sources"}
 	}

@@ -106,8 +106,8 @@ func listpackElement(p *packed) (e element) {
 
 func sizeBytes(size int) int { return (bits.Len(uint(size)) + 6) / 7 }
 
-// ziplist is the packing of Redis 6: size (4), offset of the last element (4), count (2), elements. Each begins with the
-// size of the one before.
+// ziplist is the packing of Redis 6: size (4), offset of the last element (4), count (2), elements. Each begins with
+// the size of the one before.
 func ziplist(d *decoder) *packed { return openSized(d, 10, ziplistElement) }
 
 var ziplistIntegerBytes = map[uint32]uint32{0xfe: 1, 0xc0: 2, 0xf0: 3, 0xd0: 4, 0xe0: 8}

@@ -68,7 +68,8 @@ func TestFilesOfRealServers(t *testing.T) {
 		rdbtest.Fill(source.Do)
 		source.Do("SELECT", "9")
 		source.Do("SET", "elsewhere", "9")
-		if unsupported, err := replay(bytes.NewReader(saved(t, source)), sendTo(target)); err != nil || unsupported != nil {
+		unsupported, err := replay(bytes.NewReader(saved(t, source)), sendTo(target))
+		if err != nil || unsupported != nil {
 			t.Fatal(unsupported, err)
 		}
 		source = source.Reference()
@@ -110,10 +111,11 @@ func TestUnsupportedIsNamedAndSkipped(t *testing.T) {
 		var want []string
 		for name, command := range map[string][]string{
 			"large: a string of 1048577 bytes (the limit is 1048576)": {"SET", "large", large},
-			"small: a hash with field TTLs":                           {"HEXPIRE", "small", "1000", "FIELDS", "1", "f"},
-			"wide: a hash with field TTLs":                            {"HEXPIRE", "wide", "1000", "FIELDS", "1", "f"},
-			"array: the array type":                                   {"ARINSERT", "array", "text", "1", "3.5", large[:50]},
-			"vectors: a value of module vectorset":                    {"VADD", "vectors", "VALUES", "2", "1", "2", "v"},
+
+			"small: a hash with field TTLs":        {"HEXPIRE", "small", "1000", "FIELDS", "1", "f"},
+			"wide: a hash with field TTLs":         {"HEXPIRE", "wide", "1000", "FIELDS", "1", "f"},
+			"array: the array type":                {"ARINSERT", "array", "text", "1", "3.5", large[:50]},
+			"vectors: a value of module vectorset": {"VADD", "vectors", "VALUES", "2", "1", "2", "v"},
 			`: the function library "#!lua name=l"`: {"FUNCTION", "LOAD",
 				"#!lua name=l\nredis.register_function('f', function() end)"},
 		} {
@@ -160,7 +162,8 @@ func TestRedisRestoresOurPayloads(t *testing.T) {
 	for i, payload := range samplePayloads() {
 		key := strconv.Itoa(i)
 		restored.Do("RESTORE", key, "0", string(payload))
-		if err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testLimits, []byte(key), sendTo(rebuilt)); err != nil {
+		err := ReadPayload(bufio.NewReader(bytes.NewReader(payload)), testLimits, []byte(key), sendTo(rebuilt))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -178,7 +181,8 @@ func TestDamageIsFound(t *testing.T) {
 		}
 		damaged := slices.Clone(file)
 		damaged[i] ^= 0x20
-		if _, err := replay(bytes.NewReader(damaged), discard); !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
+		_, err := replay(bytes.NewReader(damaged), discard)
+		if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
 			t.Fatalf("byte %d changed: %v", i, err)
 		}
 	}
@@ -199,7 +203,8 @@ func TestGigabyteKeyTakesLittleMemory(t *testing.T) {
 	key, _ := r.Next()
 	err := r.Commands(key.Name, func(args [][]byte) error { elements += len(args) - 2; return nil })
 	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || elements != chunks*perChunk || allocated > 32<<20 {
+	allocated := after.TotalAlloc - before.TotalAlloc
+	if err != nil || elements != chunks*perChunk || allocated > 32<<20 {
 		t.Errorf("%d elements, %d bytes allocated: %v", elements, allocated, err)
 	}
 }

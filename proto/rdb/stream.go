@@ -146,7 +146,8 @@ func (s *streamReader) counters() {
 	if length == 0 { // the only way to create an empty stream without a group
 		s.command("XADD", "MAXLEN", "0", "0-1", "x", "y")
 	}
-	s.command("XSETID", last.String(), "ENTRIESADDED", strconv.FormatUint(added, 10), "MAXDELETEDID", deletedMax.String())
+	s.command("XSETID", last.String(), "ENTRIESADDED", strconv.FormatUint(added, 10),
+		"MAXDELETEDID", deletedMax.String())
 }
 
 func (s *streamReader) command(name string, words ...string) {

@@ -50,8 +50,11 @@ var valueTypes = map[byte]*valueType{
 	26:         {"", stream(4)},
 	27:         {"", stream(5)},
 
-	7:  {"", func(d *decoder) { d.refuse("a value of module %s", d.skipModule()) }},
-	24: {"", fieldTTLs(func(d *decoder) { d.skip(8); d.repeat(func() { d.length(); d.skipString(); d.skipString() }) })},
+	7: {"", func(d *decoder) { d.refuse("a value of module %s", d.skipModule()) }},
+	24: {"", fieldTTLs(func(d *decoder) {
+		d.skip(8)
+		d.repeat(func() { d.length(); d.skipString(); d.skipString() })
+	})},
 	25: {"", fieldTTLs(func(d *decoder) { d.skip(8); d.skipString() })},
 	28: {"", (*decoder).skipArray},
 }

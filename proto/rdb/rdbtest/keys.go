@@ -159,8 +159,8 @@ func Same(tb testing.TB, got, want map[string]string) {
 	}
 }
 
-// Reference returns a server that has the contents of s and that Contents can read: s itself, or, for Redis 6, a Redis 7
-// that has loaded its snapshot.
+// Reference returns a server that has the contents of s and that Contents can read: s itself, or, for Redis 6,
+// a Redis 7 that has loaded its snapshot.
 func (s *Server) Reference() *Server {
 	if !strings.Contains(string(s.Do("INFO", "server").Bytes), "redis_version:6") {
 		return s

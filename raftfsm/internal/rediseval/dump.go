@@ -86,7 +86,8 @@ func dumpStream(info resp.Value) []byte {
 		s.Entries = append(s.Entries, rdb.Entry{ID: dumpID(e.Elements[0]), Pairs: bytesOfElements(e.Elements[1])})
 	}
 	for _, group := range infoField(info, "groups").Elements {
-		g := rdb.Group{Name: infoField(group, "name").Bytes, Last: dumpID(infoField(group, "last-delivered-id")), Read: -1}
+		g := rdb.Group{Name: infoField(group, "name").Bytes, Last: dumpID(infoField(group, "last-delivered-id")),
+			Read: -1}
 		if read := infoField(group, "entries-read"); !read.IsNull() {
 			g.Read = read.Int
 		}

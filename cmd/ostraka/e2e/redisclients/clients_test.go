@@ -81,7 +81,8 @@ func testBenchmark(t *testing.T, p port) {
 		flags = p.flags("-q", "-n", "300", "-c", "15", "--cluster", "-t", "ping,set,get,incr,lpush,rpop,sadd,hset,mset")
 	}
 	output := run(t, "", "redis-benchmark", flags...)
-	if !strings.Contains(output, "MSET (10 keys)") || strings.Contains(output, "WARN") || strings.Contains(output, "rror") {
+	if !strings.Contains(output, "MSET (10 keys)") || strings.Contains(output, "WARN") ||
+		strings.Contains(output, "rror") {
 		t.Error(output)
 	}
 }

@@ -179,7 +179,8 @@ func (c *cluster) shards() []shardStatus {
 func (c *cluster) awaitBalance() {
 	await(c.t, "the preferred nodes lead", func() bool {
 		shards := c.shards()
-		return len(shards) > 0 && !slices.ContainsFunc(shards, func(s shardStatus) bool { return s.Leader != s.Preferred })
+		return len(shards) > 0 &&
+			!slices.ContainsFunc(shards, func(s shardStatus) bool { return s.Leader != s.Preferred })
 	})
 }
 

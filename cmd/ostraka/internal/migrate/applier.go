@@ -233,8 +233,8 @@ func (w write) failed(err error) error { return cannotApply(w.database, w.args()
 
 var errExpiredEarly = errors.New("it had expired here, or was skipped, before the change of its TTL arrived")
 
-// applied counts a write. A replica waits for its primary to delete expired keys, but the target expires them itself. The
-// primary replicates a change of a TTL only if it had an effect, so one that has none here shows a lost key.
+// applied counts a write. A replica waits for its primary to delete expired keys, but the target expires them itself.
+// The primary replicates a change of a TTL only if it had an effect, so one that has none here shows a lost key.
 func (a *applier) applied(w write, reply resp.Value) {
 	a.im.update(func(s *Status) { s.Commands++ })
 	switch w.name {

@@ -207,7 +207,8 @@ func TestScanWherePSYNCIsRefused(t *testing.T) {
 	source := rdbtest.Start(t, rdbtest.Redis7)
 	rdbtest.Fill(source.Do)
 	run(source, "SELECT 3", "SET three 3", "ACL SETUSER reader on >secret ~* +@all -psync -replconf")
-	f, reader := newFixture(t), Source{Address: source.Address, User: "reader", Password: "secret", Database: AllDatabases}
+	f := newFixture(t)
+	reader := Source{Address: source.Address, User: "reader", Password: "secret", Database: AllDatabases}
 	if err := f.Live(t.Context(), reader, false); err != nil || !f.hasSaid("SCAN and DUMP") {
 		t.Fatal(err, f.said)
 	}
@@ -266,7 +267,10 @@ func TestLagGrowsWhileTheTargetStalls(t *testing.T) {
 	source.Do("SET", "k", strings.Repeat("v", 1000))
 	f.await("it lags", func() bool { s := f.Status(); return s.LagBytes > 1000 && s.LagSeconds > 0.1 })
 	close(stall)
-	f.await("it has caught up", func() bool { s := f.Status(); return s.LagKnown && s.LagBytes == 0 && s.LagSeconds == 0 })
+	f.await("it has caught up", func() bool {
+		s := f.Status()
+		return s.LagKnown && s.LagBytes == 0 && s.LagSeconds == 0
+	})
 }
 
 func TestFollowStops(t *testing.T) {
@@ -309,7 +313,7 @@ func TestRedisCluster(t *testing.T) {
 	run(nodes[0], "CLUSTER MEET "+strings.Replace(nodes[1].Address, ":", " ", 1)+" "+bus)
 	f := newFixture(t)
 	for _, node := range nodes {
-		f.await("the nodes have met", func() bool { return strings.Contains(node.Do("CLUSTER", "INFO").String(), "state:ok") })
+		f.await("they meet", func() bool { return strings.Contains(node.Do("CLUSTER", "INFO").String(), "state:ok") })
 	}
 	write := func() {
 		for i := range 100 {

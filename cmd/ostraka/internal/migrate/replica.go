@@ -152,8 +152,11 @@ func (r *replica) followStream(ctx context.Context, c *conn) error {
 func (r *replica) reconnect(ctx context.Context) (*conn, error) {
 	for began := time.Now(); ; {
 		c, err := r.resume(ctx)
-		if err == nil || errors.Is(err, ErrBehind) || time.Since(began) > r.im.o.RetryFor || !pause(ctx, reconnectEvery) {
+		if err == nil || errors.Is(err, ErrBehind) || time.Since(began) > r.im.o.RetryFor {
 			return c, err
+		}
+		if !pause(ctx, reconnectEvery) {
+			return nil, ctx.Err()
 		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -88,7 +87,7 @@ func (s Source) parseNodes(nodes string) (primaries []Source, err error) {
 		}
 		primary := s
 		address, _, _ := strings.Cut(fields[1], "@")
-		if colon := strings.LastIndex(address, ":"); colon > 0 && !slices.Contains(strings.Split(fields[2], ","), "myself") {
+		if colon := strings.LastIndex(address, ":"); colon > 0 && !strings.Contains(fields[2], "myself") {
 			_, names, _ := strings.Cut(fields[1], ",")
 			hostname, _, _ := strings.Cut(names, ",")
 			primary.Address = net.JoinHostPort(cmp.Or(hostname, address[:colon]), address[colon+1:])

@@ -51,7 +51,8 @@ for (const RESP of [2, 3]) {
 }
 
 test("rate-limiter-flexible", async (t) => {
-  const limiter = new RateLimiterRedis({ storeClient: ioredis(t), keyPrefix: `limit:${kind}`, points: 10, duration: 600 });
+  const keyPrefix = `limit:${kind}`;
+  const limiter = new RateLimiterRedis({ storeClient: ioredis(t), keyPrefix, points: 10, duration: 600 });
   const results = await Promise.allSettled(numbers.map(() => limiter.consume("alice")));
   assert.equal(results.filter((result) => result.reason instanceof RateLimiterRes).length, 90);
   assert.equal(results.filter((result) => result.status === "fulfilled").length, 10);
