@@ -183,8 +183,8 @@ func TestRowsAsInRedis(t *testing.T) {
 		}
 		first, last, step, movable := c.KeyRange()
 		got := fmt.Sprint(c.Arity, first, last, step, movable, c.Is(NoScript), c.Is(Blocking))
-		want := fmt.Sprint(info[1].Int, info[3].Int, info[4].Int, info[5].Int, has("movablekeys") && c.Name != "sort_ro",
-			has("noscript"), has("blocking"))
+		want := fmt.Sprint(info[1].Int, info[3].Int, info[4].Int, info[5].Int,
+			has("movablekeys") && c.Name != "sort_ro", has("noscript"), has("blocking"))
 		if c.Group != "pubsub" && c.Group != "scripting" { // these go through the log, but are no writes to Redis
 			got += fmt.Sprint(c.Is(Write), c.Is(Grows))
 			want += fmt.Sprint(has("write"), has("denyoom"))
@@ -202,7 +202,8 @@ func TestRowsAsInRedis(t *testing.T) {
 			want = append(want, string(key.Bytes))
 		}
 		// Redis takes a group or a member for the keyword that it is named after.
-		if !slices.Equal(got, want) && !strings.Contains(line, "group streams") && !strings.Contains(line, "k store 1") {
+		misread := strings.Contains(line, "group streams") || strings.Contains(line, "k store 1")
+		if !slices.Equal(got, want) && !misread {
 			t.Errorf("%s: got %q, Redis finds %q", line, got, want)
 		}
 	}

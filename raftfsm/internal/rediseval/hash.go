@@ -142,12 +142,12 @@ func hincrby(c *call) error {
 }
 
 func hincrbyfloat(c *call) error {
-	c.spend(2 * addFloatsWork)
 	zero, increment := []byte("0"), c.args[3]
 	// The increment is checked before the key, and its errors differ from the stored value's.
 	if f, err := parseFloat(increment); err == nil && math.IsInf(f, 0) {
 		return resp.Error("ERR value is NaN or Infinity")
 	}
+	c.spend(addFloatsWork(zero, increment))
 	if _, err := addFloats(zero, increment); err != nil {
 		return err
 	}
@@ -159,6 +159,7 @@ func hincrbyfloat(c *call) error {
 	if !found {
 		value = zero
 	}
+	c.spend(addFloatsWork(value, increment))
 	sum, err := addFloats(value, increment)
 	if errors.Is(err, errNotFloat) {
 		return resp.Error("ERR hash value is not a float")

@@ -16,9 +16,6 @@ const (
 	longDoubleExponentMax = 16384
 	longDoubleDecimals    = 17
 	longDoubleTextMax     = 5<<10 - 1
-
-	// addFloatsWork is what a call of addFloats counts against the work budget.
-	addFloatsWork = 16 << 10
 )
 
 var (
@@ -28,6 +25,11 @@ var (
 	finiteNumber = regexp.MustCompile(`^[+-]?(?:(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?0*\d{1,4})?|` +
 		`0[xX](?:[[:xdigit:]]+\.?[[:xdigit:]]*|\.[[:xdigit:]]+)(?:[pP][+-]?0*\d{1,5})?)$`)
 )
+
+// addFloatsWork is what addFloats counts against the work budget. Long numbers take far longer than short ones.
+func addFloatsWork(value, increment []byte) int {
+	return 32<<10 + 256*min(len(value)+len(increment), 2*longDoubleTextMax)
+}
 
 // addFloats returns the sum of two numbers as Redis stores it. The error is errNotFloat or errNotFinite.
 func addFloats(value, increment []byte) ([]byte, error) {

@@ -351,7 +351,7 @@ func incrbyfloat(c *call) error {
 	if k.exists {
 		old = k.value
 	}
-	c.spend(addFloatsWork)
+	c.spend(addFloatsWork(old, c.args[2]))
 	sum, err := addFloats(old, c.args[2])
 	if err != nil {
 		return err

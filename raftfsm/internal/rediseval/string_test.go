@@ -15,7 +15,8 @@ func (s *testShard) transcript(lines string) {
 	for line := range strings.Lines(strings.TrimSpace(lines)) {
 		command, want, _ := strings.Cut(strings.TrimSpace(line), " -> ")
 		got := s.do(strings.Fields(command)...).String()
-		if prefix, isPrefix := strings.CutSuffix(want, "…"); got != want && !(isPrefix && strings.HasPrefix(got, prefix)) {
+		prefix, isPrefix := strings.CutSuffix(want, "…")
+		if got != want && !(isPrefix && strings.HasPrefix(got, prefix)) {
 			s.t.Errorf("%s: got %s, want %s", command, got, want)
 		}
 	}
@@ -77,8 +78,8 @@ func bitmapCommand(g *generator) []string {
 
 // allowOtherRangeError is for a range with two faults, of which Redis finds another first.
 func allowOtherRangeError(args []string, got, want *resp.Value) {
-	if args[0] == "bitpos" && got.Err() != nil && want.Err() != nil || args[0] == "bitcount" && got.Err() == errSyntax &&
-		len(args) == 5 {
+	if args[0] == "bitpos" && got.Err() != nil && want.Err() != nil ||
+		args[0] == "bitcount" && got.Err() == errSyntax && len(args) == 5 {
 		*got = *want
 	}
 }

@@ -51,7 +51,7 @@ func TestFruitlessWorkIsCounted(t *testing.T) {
 		{[][]string{mset, {"keys", "none"}}, n * visitWork},
 		{[][]string{mset, {"script", "exists", strings.Repeat("0", 40)}}, n * visitWork},
 		{[][]string{{"getex", "string", "ex", "0"}}, 100 * len(long)},
-		{[][]string{{"hincrbyfloat", "hash", "field", "1e4000"}}, addFloatsWork},
+		{[][]string{{"hincrbyfloat", "hash", "field", "1e4000"}}, addFloatsWork(nil, nil)},
 		{[][]string{{"pfcount", "none"}}, hllRegisters},
 		{[][]string{{"sintercard", "1", "set"}}, n * passWork},
 		{[][]string{slices.Concat([]string{"xack", "stream", long}, slices.Repeat([]string{"1"}, n))}, n * len(long)},
