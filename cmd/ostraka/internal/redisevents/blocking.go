@@ -28,6 +28,8 @@ type blocking struct {
 	lines map[string]map[string]*line
 	// blocked counts the waiters whose first attempt found nothing.
 	blocked int
+	// advances counts the calls of advanceLocked.
+	advances uint64
 }
 
 func newBlocking() *blocking { return &blocking{lines: make(map[string]map[string]*line)} }
@@ -55,6 +57,8 @@ type waiter struct {
 	away bool
 	// ended is why the waiter must give up.
 	ended error
+	// lookedAt is a value of blocking.advances.
+	lookedAt uint64
 }
 
 // Block runs a command for which Blocks is true, and returns its reply. If the client hangs up, nothing is popped from
@@ -229,12 +233,7 @@ func (w *waiter) watch(ctx context.Context) error {
 	w.advanceLocked()
 	w.conn.waiter = w
 	h.blocking.blocked++
-	for _, f := range w.feeds {
-		if f.err != nil {
-			return f.err
-		}
-	}
-	return nil
+	return endedLocked(w.feeds)
 }
 
 // hasTurnLocked reports whether one of the waiter's lines is due, and it is first in all that are. Otherwise its
@@ -253,22 +252,22 @@ func (w *waiter) hasTurnLocked() (turn bool) {
 	return turn
 }
 
-func (w *waiter) advanceLocked() {
-	for _, l := range w.lines {
-		l.advanceLocked()
-	}
-}
+func (w *waiter) advanceLocked() { w.conn.hub.blocking.advanceLocked(w.lines...) }
 
-// advanceLocked wakes the waiters whose turn has come.
-func (l *line) advanceLocked() {
-	for _, w := range l.waiters {
-		if w.hasTurnLocked() {
-			signal(w.wake)
+// advanceLocked wakes the waiters of some lines whose turn has come. It looks once at one that stands in several.
+func (b *blocking) advanceLocked(lines ...*line) {
+	b.advances++
+	for _, l := range lines {
+		for _, w := range l.waiters {
+			if w.lookedAt != b.advances && w.hasTurnLocked() {
+				signal(w.wake)
+			}
+			w.lookedAt = b.advances
 		}
-	}
-	if l.advanced != nil {
-		close(l.advanced)
-		l.advanced = nil
+		if l.advanced != nil {
+			close(l.advanced)
+			l.advanced = nil
+		}
 	}
 }
 
@@ -277,7 +276,7 @@ func (b *blocking) changed(f *feed, changes []client.Change) {
 	for _, l := range b.lines[f.start] {
 		if set || l.waiters[0].group != nil { // a deleted stream takes its groups along
 			l.changes++
-			l.advanceLocked()
+			b.advanceLocked(l)
 		}
 	}
 }
@@ -291,7 +290,7 @@ func (b *blocking) interrupted(f *feed) {
 			}
 		}
 		l.changes++
-		l.advanceLocked()
+		b.advanceLocked(l)
 	}
 }
 

@@ -169,6 +169,17 @@ func (f *feed) endLocked(why error) {
 	}
 }
 
+// endedLocked returns the error of a feed that has ended, if any has. Who has acquired feeds calls it when it enters
+// the tables, since a listener cannot tell it of an earlier end.
+func endedLocked(feeds []*feed) error {
+	for _, f := range feeds {
+		if f.err != nil {
+			return f.err
+		}
+	}
+	return nil
+}
+
 // run is the feed's goroutine.
 func (f *feed) run() {
 	err := f.follow()

@@ -2,6 +2,7 @@ package redisevents
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,11 +14,15 @@ import (
 	"github.com/ostraka-db/ostraka/shard"
 )
 
-// subscriptionBytesMax bounds the names that one connection subscribes to, each counted with subscriptionOverhead.
 const (
+	// subscriptionBytesMax bounds the names that one connection subscribes to, each counted with subscriptionOverhead.
 	subscriptionBytesMax = 64 << 20
 	subscriptionOverhead = 256
-	errSubscriptions     = resp.Error("ERR too many subscriptions on this connection")
+	// nameBytesMax bounds the work of matching a pattern.
+	nameBytesMax = 64 << 10
+
+	errSubscriptions = resp.Error("ERR too many subscriptions on this connection")
+	errLongName      = resp.Error("ERR a channel or pattern cannot be longer than 64 KiB")
 )
 
 // kind is a kind of subscription. The values are stored in the registry.
@@ -80,11 +85,7 @@ func (k kind) subscribe(c *Conn, ctx context.Context, call Call) error {
 	added, err := c.prepare(ctx, k, call.Args[1:])
 	h.mu.Lock()
 	for _, s := range added {
-		for _, f := range s.feeds() {
-			if err == nil {
-				err = f.err
-			}
-		}
+		err = cmp.Or(err, endedLocked(s.feeds()))
 	}
 	if err != nil {
 		for _, s := range added {
@@ -113,6 +114,9 @@ func (c *Conn) prepare(ctx context.Context, k kind, names [][]byte) (map[string]
 	for _, name := range names {
 		if c.subscriptions[k][string(name)] != nil || added[string(name)] != nil {
 			continue
+		}
+		if len(name) > nameBytesMax {
+			return added, errLongName
 		}
 		if bytes += len(name) + subscriptionOverhead; bytes > subscriptionBytesMax {
 			return added, errSubscriptions

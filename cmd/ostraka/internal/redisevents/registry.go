@@ -33,6 +33,8 @@ type registry struct {
 	key string
 	// renamed is set while a change of names waits for namesDelay.
 	renamed atomic.Bool
+	// unreachable is set for a while after PUBLISH has waited for the system database in vain.
+	unreachable atomic.Bool
 	// touched holds a token when the record may have changed.
 	touched chan struct{}
 
@@ -262,9 +264,11 @@ func (r *registry) changed(f *feed, changes []client.Change) {
 
 func (r *registry) interrupted(f *feed) {
 	delete(r.mirrors, f)
-	if f.err == nil { // subscribers depend on the configuration. If this fails, the next use loads it.
-		r.hub.spawnLocked(func() { _ = r.load(f.ctx, f) })
+	if f.err != nil { // subscribers to keyspace events depend on the configuration
+		r.hub.pubsub.interrupted(f)
+		return
 	}
+	r.hub.spawnLocked(func() { _ = r.load(f.ctx, f) }) // if it fails, the next use loads it
 }
 
 // eachFrontEnd calls visit, under the hub's mutex, with the current record of each front end that the connection sees.
@@ -296,6 +300,21 @@ func (c *Conn) followOthers(ctx context.Context) (*feed, error) {
 		return nil, nil
 	}
 	return f, err
+}
+
+// followOthersPromptly is followOthers for a caller that can do without, and must not be held up by an outage.
+func (c *Conn) followOthersPromptly(ctx context.Context) *feed {
+	r := c.hub.registry
+	if r.unreachable.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, settleMax)
+	defer cancel()
+	f, err := c.followOthers(ctx)
+	if err != nil && ctx.Err() != context.Canceled && !r.unreachable.Swap(true) {
+		time.AfterFunc(recordRefresh, func() { r.unreachable.Store(false) })
+	}
+	return f
 }
 
 // eachLocked visits this front end's record, and those in the mirror of a feed, which may be nil.

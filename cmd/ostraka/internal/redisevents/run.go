@@ -24,6 +24,11 @@ func (c *Conn) Before(ctx context.Context, p *redis.Program) *Effects {
 	if h.observers.Load() == 0 {
 		return nil
 	}
+	if c.tracker != nil { // a shard that is down must not hold up the reads of others
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, probeEvery)
+		defer cancel()
+	}
 	e := &Effects{conn: c}
 	tracks := c.TakeCaching()
 	for args := range p.All() {
@@ -105,9 +110,7 @@ func (c *Conn) Receivers(ctx context.Context, args [][]byte) (n int64) {
 	if is(args[0], "spublish") {
 		k = shardChannel
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleMax)
-	defer cancel()
-	f, _ := c.followOthers(ctx)
+	f := c.followOthersPromptly(ctx)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.registry.eachLocked(f, func(r record) { n += r.counts.receivers(k, args[1]) })

@@ -1,6 +1,7 @@
 package redisevents
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -175,12 +176,7 @@ func (c *Conn) startTracking(ctx context.Context, o trackingOptions, prefixes []
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	all := slices.Concat(slices.Collect(maps.Values(feeds))...)
-	for _, f := range all {
-		if err == nil {
-			err = f.err
-		}
-	}
-	if err != nil {
+	if err := cmp.Or(err, endedLocked(all)); err != nil {
 		for _, f := range all {
 			f.releaseLocked()
 		}
