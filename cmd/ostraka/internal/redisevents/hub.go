@@ -6,9 +6,9 @@
 //	client.Watch ─► ├─ messages ─────► pubsub ────────► subscribers
 //	   (feed)       ├─ events ───────► notifications ─► subscribers
 //	                ├─ all keys ─────► tracking ──────► invalidations
-//	                └─ system keys ──► registry: other front ends' subscriptions and clients, and the configuration
+//	                └─ system keys ──► registry: other front ends, and the configuration
 //
-// A feed exists only while something needs it, so a front end whose clients use none of this watches and writes nothing.
+// A feed exists only while it is needed: a front end whose clients use none of this watches and writes nothing.
 //
 // A front end has one Hub, and a Conn for each connection. The methods of a Conn are for the goroutine that runs the
 // connection's commands, unless they say otherwise. One mutex, the hub's, guards all tables; nothing waits under it.

@@ -362,7 +362,8 @@ func (k kind) list(c *Conn, ctx context.Context, call Call) error {
 		return err
 	}
 	if len(call.Args) == 3 {
-		names = slices.DeleteFunc(names, func(name string) bool { return !redis.Match(call.Args[2], []byte(name), false) })
+		glob := call.Args[2]
+		names = slices.DeleteFunc(names, func(name string) bool { return !redis.Match(glob, []byte(name), false) })
 	}
 	call.Out.Array(len(names))
 	for _, name := range names {

@@ -153,7 +153,7 @@ func checkPrefixes(added, existing []string) error {
 		return resp.Error(fmt.Sprintf("ERR a client can track at most %d prefixes", prefixesMax))
 	}
 	for i, prefix := range added {
-		overlaps := func(other string) bool { return strings.HasPrefix(prefix, other) || strings.HasPrefix(other, prefix) }
+		overlaps := func(s string) bool { return strings.HasPrefix(prefix, s) || strings.HasPrefix(s, prefix) }
 		if j := slices.IndexFunc(existing, overlaps); j >= 0 {
 			return resp.Error(fmt.Sprintf(overlap, prefix, "an existing", existing[j]))
 		}

@@ -44,7 +44,8 @@ type tracking struct {
 
 func newTracking(h *Hub) *tracking {
 	return &tracking{hub: h, trackers: make(map[*Conn]struct{}), readers: make(map[string]map[*Conn]*feed),
-		broadcasts: make(map[*feed]map[string]map[*Conn]struct{}), keysMax: defaultTrackedKeys, seed: maphash.MakeSeed()}
+		broadcasts: make(map[*feed]map[string]map[*Conn]struct{}), keysMax: defaultTrackedKeys,
+		seed: maphash.MakeSeed()}
 }
 
 // TrackedKeysMax returns tracking-table-max-keys.
