@@ -18,4 +18,6 @@ func UnaryMethod(request protoreflect.MessageDescriptor) (method protoreflect.Me
 }
 
 // ReadBytes returns the size of the data that a read has returned; 0 for any other result.
-func (r *OpResult) ReadBytes() int { return len(r.GetGet().GetValue()) + len(r.GetQuery().GetReplies()) }
+func (r *OpResult) ReadBytes() int {
+	return len(r.GetGet().GetValue()) + len(r.GetQuery().GetReplies())
+}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"testing"
 
-
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
 	"github.com/ostraka-db/ostraka/shard"
