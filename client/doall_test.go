@@ -100,7 +100,7 @@ func TestDoAll(t *testing.T) {
 
 	// The replies exceed what a shard gives at once, and the commands what one request carries.
 	value := strings.Repeat("v", 50<<10)
-	expectAnswers(t, c, programOf(0, strings.Repeat("set a "+value+"; get a; get a; get a; get a; get a; get a;", 3)+"del a"),
+	expectAnswers(t, c, programOf(0, strings.Repeat("set a "+value+";"+strings.Repeat("get a;", 6), 3)+"del a"),
 		strings.Repeat("OK"+strings.Repeat(` "`+value+`"`, 6)+" ", 3)+"1")
 	large := strings.Repeat("v", 200<<10) // goes by a unary call
 	if v, err := c.Do(t.Context(), "append", "large", large); err != nil || v.Int != int64(len(large)) {
@@ -158,15 +158,16 @@ func TestNativeCallsAndCollections(t *testing.T) {
 	}
 	reserved := shard.StoredKey(1, []byte("hidden"))
 	_, getErr = c.Get(ctx, reserved)
-	if _, setErr := c.Set(ctx, reserved, key); !errors.Is(getErr, client.ErrInvalid) || !errors.Is(setErr, client.ErrInvalid) {
+	_, setErr := c.Set(ctx, reserved, key)
+	if !errors.Is(getErr, client.ErrInvalid) || !errors.Is(setErr, client.ErrInvalid) {
 		t.Errorf("a reserved key: %v, %v", getErr, setErr)
 	}
 
 	expectAnswers(t, c, programOf(0, "del h; set last 1"), "1 OK")
 	for _, want := range []string{"set h hash ", "set h hash ", "delete h  ", "set last  1"} {
 		change, err := w.Next(ctx)
-		if got := fmt.Sprintf("%v %s %s %s", change.Kind, change.Key, change.Type, change.Value); err != nil || got != want ||
-			change.Previous != nil && len(change.Previous.Value) > 0 {
+		got := fmt.Sprintf("%v %s %s %s", change.Kind, change.Key, change.Type, change.Value)
+		if err != nil || got != want || change.Previous != nil && len(change.Previous.Value) > 0 {
 			t.Fatalf("change %q, %v; want %q", got, err, want)
 		}
 	}
@@ -256,13 +257,15 @@ func expectForwarding(t *testing.T, cluster *clienttest.Cluster) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		commands, key, want := pb.NewCommandsClient(conn), shard.SlotKey(shard.SlotIn(1, nil)), fmt.Sprintf(":%d\r\n", i+1)
+		commands, key := pb.NewCommandsClient(conn), shard.SlotKey(shard.SlotIn(1, nil))
+		want := fmt.Sprintf(":%d\r\n", i+1)
 		ran, err := commands.Run(t.Context(), &pb.RunRequest{Key: key, Program: programOf(1, "rpush l x").Append(nil)})
 		if err != nil || string(ran.GetReplies()) != want {
 			t.Errorf("run: %v, %v", ran, err)
 		}
 		query := &pb.QueryRequest{Key: key, Program: programOf(1, "llen l").Append(nil)}
-		batch, err := pb.NewKVClient(conn).Batch(t.Context(), &pb.BatchRequest{Ops: []*pb.Op{{Op: &pb.Op_Query{Query: query}}}})
+		batch, err := pb.NewKVClient(conn).Batch(t.Context(),
+			&pb.BatchRequest{Ops: []*pb.Op{{Op: &pb.Op_Query{Query: query}}}})
 		if err != nil || string(batch.GetResults()[0].GetQuery().GetReplies()) != want {
 			t.Errorf("query in a batch: %v, %v", batch, err)
 		}

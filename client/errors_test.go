@@ -27,6 +27,7 @@ func TestEveryReasonHasItsError(t *testing.T) {
 		ostrakapb.Reason_REASON_LIMIT:            ErrLimit,
 		ostrakapb.Reason_REASON_INVALID:          ErrInvalid,
 		ostrakapb.Reason_REASON_NOT_INTEGER:      ErrNotInteger,
+		ostrakapb.Reason_REASON_WRONG_TYPE:       ErrWrongType,
 		ostrakapb.Reason_REASON_OVERFLOW:         ErrOverflow,
 		ostrakapb.Reason_REASON_ALREADY_MEMBER:   ErrAlreadyMember,
 		ostrakapb.Reason_REASON_WRONG_CLUSTER:    ErrWrongCluster,

@@ -20,7 +20,8 @@ func beginAnswer(b []byte, number uint64, kind protowire.Number, size int) []byt
 func AppendGetAnswer(b []byte, number uint64, r *GetResponse) []byte {
 	b = beginAnswer(b, number, opGet, sizeVarintField(protowire.EncodeBool(r.Found))+sizeBytesField(r.Value)+
 		sizeVarintField(r.Version)+sizeVarintField(uint64(r.TtlMs))+
-		sizeVarintField(r.SeenVersion)+sizeVarintField(r.SeenIndex)+sizeVarintField(uint64(r.AgeUs))+sizeLeased(r.Leased))
+		sizeVarintField(r.SeenVersion)+sizeVarintField(r.SeenIndex)+sizeVarintField(uint64(r.AgeUs))+
+		sizeLeased(r.Leased))
 	b = appendBoolField(b, 1, r.Found)
 	b = appendBytesField(b, 2, r.Value)
 	b = appendVarintField(b, 3, r.Version)

@@ -66,7 +66,7 @@ func encodeCommand(cmd *cobra.Command, words []string) ([]byte, error) {
 		// A misplaced --endpoints must not be written into a list of the default cluster.
 		name, isFlag := strings.CutPrefix(word, "--")
 		if name, _, _ = strings.Cut(name, "="); isFlag && cmd.Flag(name) != nil && cmd.ArgsLenAtDash() != 0 {
-			return nil, usagef("--%s must come before the command; if it is an argument, put -- before the command", name)
+			return nil, usagef("--%s must come before the command; for an argument, put -- before the command", name)
 		}
 		args[i] = []byte(word)
 	}
@@ -74,8 +74,8 @@ func encodeCommand(cmd *cobra.Command, words []string) ([]byte, error) {
 	case err != nil:
 		return nil, usagef("%s", strings.TrimPrefix(err.Error(), "ERR "))
 	case c.Is(redis.Internal), c.Is(redis.Local) && !c.Is(redis.Evaluated):
-		return nil, hintedError{usagef("%s is not available here", strings.ToUpper(strings.ReplaceAll(c.Name, "|", " "))),
-			"send it to a Redis port, with redis-cli"}
+		name := strings.ToUpper(strings.ReplaceAll(c.Name, "|", " "))
+		return nil, hintedError{usagef("%s is not available here", name), "send it to a Redis port, with redis-cli"}
 	}
 	return resp.AppendCommand(nil, args...), nil
 }

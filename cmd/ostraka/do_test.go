@@ -27,7 +27,9 @@ func newShell(t *testing.T, shards int) shell {
 func (s shell) run(stdin, line string) outcome {
 	var out, errOut strings.Builder
 	a := &app{in: strings.NewReader(stdin), out: &out, err: &errOut, connect: connect,
-		lookupEnv: func(name string) (string, bool) { return s.cluster.Endpoints()[0], name == variable(flagEndpoints) }}
+		lookupEnv: func(name string) (string, bool) {
+			return s.cluster.Endpoints()[0], name == variable(flagEndpoints)
+		}}
 	args, err := splitWords(line)
 	if err != nil {
 		s.Fatal(err)
@@ -72,14 +74,16 @@ func TestDo(t *testing.T) {
 		{`export --format csv h`, exitError, "key,value,key_base64,value_base64,version,ttl_ms,lease,lease_base64\n",
 			"left out 1 collection"},
 	} {
-		if got := s.run("", row.line); got.code != row.code || got.out != row.out || !strings.Contains(got.errOut, row.say) {
+		got := s.run("", row.line)
+		if got.code != row.code || got.out != row.out || !strings.Contains(got.errOut, row.say) {
 			t.Errorf("%s: %+v", row.line, got)
 		}
 	}
 	if got := s.must("do lrange l 0 -1\n", "repl"); got != "--json\n" {
 		t.Errorf("in the repl: %q", got)
 	}
-	if got := s.run(s.must("", "scan --json h"), "import -"); got.code != exitError || s.must("", "do hlen h") != "2\n" {
+	got := s.run(s.must("", "scan --json h"), "import -")
+	if got.code != exitError || s.must("", "do hlen h") != "2\n" {
 		t.Errorf("importing a scan, which has no members: %+v", got)
 	}
 }
@@ -122,7 +126,8 @@ func TestExportAndImportCollections(t *testing.T) {
 	to.must(`{"key":"zset","value":"replaced"}`+"\n"+exported, "import - --batch 2")
 	to.expectContents(want)
 	for line, want := range map[string]string{"do llen list": "1200\n", "do zscore zset member7": "7.5\n",
-		"do --db 3 hlen hash": "1200\n", `do get ""`: "nameless", "do xpending stream g": "1\n1-1\n1-1\n  reader\t1\n"} {
+		"do --db 3 hlen hash": "1200\n", `do get ""`: "nameless",
+		"do xpending stream g": "1\n1-1\n1-1\n  reader\t1\n"} {
 		if got := to.must("", line); got != want {
 			t.Errorf("%s: %q", line, got)
 		}
@@ -133,7 +138,8 @@ func TestExportAndImportCollections(t *testing.T) {
 		to.must(strings.Join(lines[i:], ""), "import -")
 		to.expectContents(want)
 	}
-	for _, bad := range []string{`{"key":"k","type":"tree","members":["a"]}`, `{"key":"k","type":"hash","members":["a"]}`,
+	for _, bad := range []string{`{"key":"k","type":"tree","members":["a"]}`,
+		`{"key":"k","type":"hash","members":["a"]}`,
 		`{"key":"k","value":"v","redis_db":16}`, `{"key":"k","type":"zset","members":["a","high"]}`} {
 		if got := to.run(bad, "import -"); got.code != exitError || !strings.Contains(got.errOut, "line 1") {
 			t.Errorf("%s: %+v", bad, got)
@@ -197,8 +203,10 @@ func TestFollowerCarriesCollections(t *testing.T) {
 	followed := make(chan outcome)
 	go func() {
 		var out strings.Builder
-		a := &app{out: &out, err: io.Discard, connect: connect, lookupEnv: func(string) (string, bool) { return "", false }}
-		followed <- outcome{code: a.run(ctx, []string{"backup", "follow", dir, "--endpoints", from.cluster.Endpoints()[0]})}
+		a := &app{out: &out, err: io.Discard, connect: connect,
+			lookupEnv: func(string) (string, bool) { return "", false }}
+		args := []string{"backup", "follow", dir, "--endpoints", from.cluster.Endpoints()[0]}
+		followed <- outcome{code: a.run(ctx, args)}
 	}()
 	for !strings.Contains(from.run("", "backup list "+dir).out, "complete") {
 		time.Sleep(10 * time.Millisecond)

@@ -115,7 +115,7 @@ func (run *exportRun) scan(ctx context.Context, items iter.Seq2[client.Item, err
 			run.leftOut++
 		default:
 			if err = run.redis.Collection(ctx, r); err != nil {
-				err = hintedError{about(r.Key, err), "this collection is incomplete: continue --after the key before it"}
+				err = hintedError{about(r.Key, err), "it is incomplete: continue --after the key before it"}
 			}
 		}
 		if err != nil {

@@ -45,7 +45,8 @@ func (a *app) get(ctx context.Context, kv keyValue, keys [][]byte, options []cli
 	v, err := kv.Get(ctx, keys[0], options...)
 	if errors.Is(err, client.ErrWrongType) {
 		if info, _ := kv.TTL(ctx, keys[0], options...); info.Type != "" {
-			err = hintedError{err, fmt.Sprintf("read the %s with `ostraka do %s`", info.Type, howToRead(info.Type, keys[0]))}
+			command := howToRead(info.Type, keys[0])
+			err = hintedError{err, fmt.Sprintf("read the %s with `ostraka do %s`", info.Type, command)}
 		}
 	}
 	switch {

@@ -164,7 +164,8 @@ func (r *reader) page(ctx context.Context, command func(count int) []string) (_ 
 	r.pages++
 	for count = pageMembers; ; count /= 2 {
 		v, err := r.do(ctx, command(count)...)
-		if reply, ok := errors.AsType[resp.Error](err); !ok || count == 1 || !strings.Contains(string(reply), "too large") {
+		reply, ok := errors.AsType[resp.Error](err)
+		if !ok || count == 1 || !strings.Contains(string(reply), "too large") {
 			return v.Elements, count, err
 		}
 	}
@@ -205,7 +206,8 @@ func scanMembers(command string, width int) func(*reader, context.Context) error
 func (r *reader) readList(ctx context.Context) error {
 	for {
 		elements, count, err := r.page(ctx, func(count int) []string {
-			return []string{"lrange", string(r.head.Key), fmt.Sprint(r.written), fmt.Sprint(r.written + int64(count) - 1)}
+			last := r.written + int64(count) - 1
+			return []string{"lrange", string(r.head.Key), fmt.Sprint(r.written), fmt.Sprint(last)}
 		})
 		if err == nil {
 			err = r.writeMembers(elements, 1)

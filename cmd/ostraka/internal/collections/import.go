@@ -49,7 +49,8 @@ func Commands(r records.Record) (encoded []byte, count int, err error) {
 	case len(r.Members) == 0:
 		return nil, 0, fmt.Errorf("the %s has no members: import the output of export, not of scan", r.Type)
 	case r.Part != "" && r.Type != typeStream || !f.add(&c):
-		return nil, 0, fmt.Errorf("%d members and part %s do not fit a %s", len(r.Members), records.Excerpt(r.Part), r.Type)
+		return nil, 0, fmt.Errorf("%d members and part %s do not fit a %s",
+			len(r.Members), records.Excerpt(r.Part), r.Type)
 	}
 	if r.TTL > 0 {
 		c.add("pexpire", r.Key, number(r.TTL.Milliseconds()))
