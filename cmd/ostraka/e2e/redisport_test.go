@@ -52,7 +52,6 @@ func dialInline(t *testing.T, address string, secure *tls.Config) func(command s
 	}
 	conn.SetDeadline(time.Now().Add(patience))
 	if secure != nil {
-		secure.ServerName = "127.0.0.1"
 		conn = tls.Client(conn, secure)
 	}
 	t.Cleanup(func() { conn.Close() })
@@ -157,7 +156,9 @@ func TestRedisPortWithTLSAndUsers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return source.Bundle().ClientConfig()
+		config := source.Bundle().ClientConfig()
+		config.ServerName, _, _ = net.SplitHostPort(c.Endpoints()[0])
+		return config
 	}
 	expect := func(ask func(string) string, dialog ...string) {
 		t.Helper()
