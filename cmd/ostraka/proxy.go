@@ -16,9 +16,9 @@ import (
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisport"
 )
 
-const proxyLong = `Runs a sidecar that serves Redis clients, gRPC callers or both on this machine. It holds the cluster's
-certificates, sends each request to the right node, and retries it so that it is applied at most once. An application
-behind it notices the death of any node only as a pause. It stores nothing.
+const proxyLong = `Runs a sidecar that serves Redis clients, gRPC callers or both on this machine. It holds the
+cluster's certificates, sends each request to the right node, and retries it so that it is applied at most once. An
+application behind it notices the death of any node only as a pause. It stores nothing.
 
 Its own ports have no TLS and no login: every caller acts as the proxy's user. So they must be on loopback, unless
 --allow-remote is given.`

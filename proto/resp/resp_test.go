@@ -45,7 +45,8 @@ func TestWriterDegradesToRESP2(t *testing.T) {
 
 func TestAppendFloat(t *testing.T) {
 	for f, want := range map[float64]string{
-		0: "0", -3: "-3", 0.1: "0.1", 1e-6: "0.000001", 1e-7: "1e-7", 0.00001234: "1.234e-5", 0.001234567: "0.001234567",
+		0: "0", -3: "-3", 0.1: "0.1", 1e-6: "0.000001", 1e-7: "1e-7", 0.00001234: "1.234e-5",
+		0.001234567:   "0.001234567",
 		1234.56789012: "1234.56789012", 12345.6789012: "1.23456789012e+4", 1e18: "1000000000000000000", 1e19: "1e+19",
 		1 << 63: "9223372036854776000", 1.5e300: "1.5e+300", math.Inf(-1): "-inf",
 	} {
@@ -94,7 +95,8 @@ func TestReadCommand(t *testing.T) {
 		"*2\r\n$20000\r\n" + long[:20000] + "\r\n$20000\r\n": "too big request",
 	}} {
 		for input, want := range cases {
-			for _, source := range []io.Reader{strings.NewReader(input), iotest.OneByteReader(strings.NewReader(input))} {
+			bytewise := iotest.OneByteReader(strings.NewReader(input))
+			for _, source := range []io.Reader{strings.NewReader(input), bytewise} {
 				if got := readCommands(source, testLimits); got != want {
 					t.Errorf("%.40q: got %q, want %q", input, got, want)
 				}
@@ -147,7 +149,8 @@ func TestCommandsCostNoAllocation(t *testing.T) {
 
 func TestParseRefuses(t *testing.T) {
 	for input, want := range map[string]error{
-		"*2147483647\r\n": ErrIncomplete, "$3\r\nab": ErrIncomplete, "$1\r\nab\r\n": ErrMalformed, "?\r\n": ErrMalformed,
+		"*2147483647\r\n": ErrIncomplete, "$3\r\nab": ErrIncomplete, "$1\r\nab\r\n": ErrMalformed,
+		"?\r\n":   ErrMalformed,
 		":1x\r\n": ErrMalformed, "%-1\r\n": ErrMalformed, strings.Repeat("*1\r\n", DepthMax+1) + ":1\r\n": ErrTooLarge,
 	} {
 		if _, _, err := Parse([]byte(input)); !errors.Is(err, want) {

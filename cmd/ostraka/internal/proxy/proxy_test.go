@@ -27,7 +27,8 @@ func start(t *testing.T, opts ...clienttest.Option) (context.Context, *clienttes
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	cluster := clienttest.Start(t, append(opts, clienttest.WithShards(2))...)
-	s, l := NewServer(cluster.Client(t, client.WithTimeout(time.Minute)), time.Minute), must(net.Listen("tcp", "127.0.0.1:0"))
+	s := NewServer(cluster.Client(t, client.WithTimeout(time.Minute)), time.Minute)
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	go s.Serve(l)
 	conn := must(pb.Dial(l.Addr().String(), nil))
 	t.Cleanup(func() { conn.Close(); s.Stop() })
@@ -70,7 +71,9 @@ func TestOperations(t *testing.T) {
 
 	_, notInteger := kv.Increment(ctx, &pb.IncrementRequest{Key: []byte("a"), Delta: 1})
 	_, withSession := kv.Set(ctx, &pb.SetRequest{Key: []byte("a"), Header: &pb.Header{Request: 1}})
-	for err, want := range map[error]codes.Code{notInteger: codes.FailedPrecondition, withSession: codes.InvalidArgument} {
+	for err, want := range map[error]codes.Code{
+		notInteger: codes.FailedPrecondition, withSession: codes.InvalidArgument,
+	} {
 		if s := status.Convert(err); s.Code() != want || len(s.Details()) != 1 {
 			t.Errorf("%v, want %v with a detail", err, want)
 		}

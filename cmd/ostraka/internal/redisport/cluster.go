@@ -137,7 +137,8 @@ func scanOwned(c *conn, args [][]byte) error {
 		return nil
 	}
 	args[1] = strconv.AppendUint(nil, cursor, 10)
-	return c.do(&redis.Program{Protocol: c.protocol, Commands: resp.AppendCommand(nil, args...)}, func(raw []byte) error {
+	p := redis.Program{Protocol: c.protocol, Commands: resp.AppendCommand(nil, args...)}
+	return c.do(&p, func(raw []byte) error {
 		reply, _, err := resp.Parse(raw)
 		if len(reply.Elements) == 2 {
 			next := &reply.Elements[0]

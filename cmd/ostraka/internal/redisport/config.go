@@ -78,7 +78,8 @@ func (s setting) value(c *conn) (string, error) {
 func configGet(c *conn, args [][]byte) error {
 	mark, n := c.out.Defer(), 0
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if slices.ContainsFunc(args[2:], func(pattern []byte) bool { return redis.Match(pattern, []byte(name), true) }) {
+		matches := func(pattern []byte) bool { return redis.Match(pattern, []byte(name), true) }
+		if slices.ContainsFunc(args[2:], matches) {
 			value, err := settings[name].value(c)
 			if err != nil {
 				return err

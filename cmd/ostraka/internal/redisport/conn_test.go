@@ -16,8 +16,8 @@ import (
 
 func TestEveryLocalCommandHasAHandler(t *testing.T) {
 	for _, cmd := range redis.Commands() {
-		isContainer := len(cmd.Subcommands) > 0 && cmd.Arity == -2
-		if cmd.Is(redis.Local) && locals[cmd.Index].run == nil && !isContainer && !strings.HasSuffix(cmd.Name, "|help") {
+		needsNone := len(cmd.Subcommands) > 0 && cmd.Arity == -2 || strings.HasSuffix(cmd.Name, "|help")
+		if cmd.Is(redis.Local) && locals[cmd.Index].run == nil && !needsNone {
 			t.Error(cmd.Name, "has none")
 		}
 	}
