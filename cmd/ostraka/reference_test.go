@@ -114,7 +114,8 @@ func configurationPage(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString(configurationIntro)
 	for _, section := range []struct{ title, command, prefix string }{
-		{"Client commands", "get", ""}, {"server", "server", ""}, {"dev", "dev", ""}, {"backup", "backup list", "s3-"},
+		{"Client commands", "get", ""}, {"server", "server", ""}, {"dev", "dev", ""}, {"proxy", "proxy", ""},
+		{"backup", "backup list", "s3-"},
 	} {
 		fmt.Fprintf(&b, "\n## %s\n\n| Flag and TOML key | Environment | Default | Meaning |\n| --- | --- | --- | --- |\n",
 			section.title)
@@ -129,7 +130,7 @@ func configurationPage(root *cobra.Command) string {
 	return strings.ReplaceAll(b.String()+configurationEnd, "´", "`")
 }
 
-// The page has sections for four commands. No other may have a setting of its own.
+// The page has sections for five commands. No other may have a setting of its own.
 func TestEverySettingIsInTheReference(t *testing.T) {
 	root := (&app{}).newRoot()
 	page := configurationPage(root)
