@@ -62,21 +62,22 @@ func bitfield(c *call) error {
 	if size > 0 {
 		bitmap = c.padded(bitmap, size)
 	}
+	grown, changed := len(bitmap) > len(k.value), false
 	c.out.Array(len(ops))
-	wrote := false
 	for _, op := range ops {
-		if n, ok := op.apply(bitmap); ok {
-			wrote = wrote || op.action != fieldGet
+		old := op.load(bitmap)
+		if n, ok := op.apply(bitmap, old); ok {
 			c.out.Int(n)
+			changed = changed || op.action != fieldGet && (grown || op.load(bitmap) != old)
 		} else {
 			c.out.Null()
 		}
 	}
-	if size > 0 && !bytes.Equal(bitmap, k.value) {
+	if grown || changed {
 		k.setString(bitmap, keepDeadline)
-		if wrote { // a write that fails still pads the string, without an event
-			c.notify('$', "setbit", k)
-		}
+	}
+	if changed {
+		c.notify('$', "setbit", k)
 	}
 	return nil
 }
@@ -142,9 +143,8 @@ func parseBitField(typ, offset []byte) (f bitField, err error) {
 	return f, err
 }
 
-// apply returns the operation's reply, or false if it failed by overflow.
-func (op fieldOp) apply(bitmap []byte) (int64, bool) {
-	old := op.load(bitmap)
+// apply returns the operation's reply, or false if it failed by overflow. old is what the field holds.
+func (op fieldOp) apply(bitmap []byte, old int64) (int64, bool) {
 	if op.action == fieldGet {
 		return old, true
 	}

@@ -59,7 +59,8 @@ func TestStringsAsInRedis(t *testing.T) { differential(t, stringCommand) }
 func bitmapCommand(g *generator) []string {
 	fieldOp := func() string {
 		field := words(g.pick("i", "u")+g.pick(g.int(1, 64), "8", "63", "64"), g.pick(g.int(0, 70), "#"+g.int(0, 3)))
-		operand := g.pick(g.int(-300, 300), strconv.FormatInt(int64(g.Uint64())>>g.IntN(64), 10))
+		// Below -2^62 the arithmetic of Redis overflows, and it saturates at the wrong end.
+		operand := g.pick(g.int(-300, 300), strconv.FormatInt(int64(g.Uint64())>>(1+g.IntN(63)), 10))
 		return g.pick(words("get", field), words("set", field, operand), words("incrby", field, operand),
 			words("overflow", g.pick("wrap", "sat", "fail")))
 	}
@@ -96,6 +97,7 @@ func TestStringsStayWithinLimits(t *testing.T) {
 		bitfield a get u8 #9223372036854775807 -> ERR bit offset is not an integer or out of range
 		incrbyfloat a 1e999999999 -> ERR value is not a valid float
 		exists a -> 0
+		bitfield b overflow sat set i8 0 -9223372036854775807 get i8 0 -> [0 -128]
 		lcs long long -> ERR Insufficient memory…`)
 }
 
