@@ -430,6 +430,9 @@ func (f *flight) deliver(response any) {
 	r := response.(shardstate.Results)
 	for i, w := range f.writes {
 		w.Result, w.Err = r.All[i], r.Err(i, w.Session.Attempt)
+		if w.Err == shardstate.ErrEntryBusy {
+			w.Err = fmt.Errorf("%w: %w", ErrOverloaded, w.Err)
+		}
 	}
 	giveBack(f.writes)
 }

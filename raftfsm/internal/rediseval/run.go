@@ -23,6 +23,10 @@ const (
 	// A program that is not atomic ends early once it has done so much, so that others get their turn.
 	programWork       = 16 << 20
 	programReplyBytes = 256 << 10
+	// EntryWork is the work after which a log entry's further programs are refused. With replyWork for each byte of a
+	// reply, it also bounds the memory that an entry's replies take, to 128 MiB and one reply.
+	EntryWork = workMax
+	replyWork = 16
 	// ReplyBytesMax bounds Request.ReplyBytesMax.
 	ReplyBytesMax = 64 << 20
 )
@@ -45,6 +49,8 @@ type Outcome struct {
 	// Crossed means that nothing was done, because the first command needs the slot Missing. Replies says so.
 	Crossed bool
 	Missing shard.Slot
+	// Work is what the program has cost, in the unit of EntryWork.
+	Work int64
 	// Expiring means that a query has met a key which has expired by the caller's time, but not yet by the store's.
 	Expiring bool
 }
@@ -54,7 +60,7 @@ func Apply(s *store.Store, q *Request) Outcome {
 	r := newRun(s, q)
 	defer r.release()
 	o := r.execute(q)
-	o.Replies = bytes.Clone(o.Replies)
+	o.Replies, o.Work = bytes.Clone(o.Replies), r.spent+replyWork*int64(len(o.Replies))
 	return o
 }
 
@@ -86,7 +92,9 @@ type run struct {
 	// query means that the program is not from the log. readOnly is set for a read-only script too.
 	query, readOnly bool
 	expiring        bool
-	out             *resp.Writer
+	// spent is the work of the transactions that have ended.
+	spent int64
+	out   *resp.Writer
 
 	transaction
 
@@ -142,8 +150,7 @@ func (r *run) execute(q *Request) Outcome {
 	if !r.store.Owns(uint16(q.Slot)) {
 		return Outcome{Status: store.StatusNotOwned}
 	}
-	work := int64(0)
-	for rest := p.Commands; ; work += r.work {
+	for rest := p.Commands; ; {
 		mark := len(r.out.Buf)
 		r.out.Protocol, r.readOnly, r.transaction = p.Protocol, r.query, transaction{db: p.Database}
 		err := r.transact(func() {
@@ -154,7 +161,7 @@ func (r *run) execute(q *Request) Outcome {
 				rest = r.next(rest)
 			}
 		})
-		if err != nil {
+		if r.spent += r.work; err != nil {
 			r.out.Buf = r.out.Buf[:mark]
 			missing, crossed := errors.AsType[unservedError](err)
 			if mark > 0 && (crossed || err == errReplyTooLarge) { // it may succeed elsewhere, or alone
@@ -163,7 +170,7 @@ func (r *run) execute(q *Request) Outcome {
 			r.out.Error(err.Error())
 			return Outcome{Status: store.StatusOK, Replies: r.out.Buf, Crossed: crossed, Missing: shard.Slot(missing)}
 		}
-		if len(rest) == 0 || work+r.work > programWork || len(r.out.Buf) > programReplyBytes {
+		if len(rest) == 0 || r.spent > programWork || len(r.out.Buf) > programReplyBytes {
 			break
 		}
 	}

@@ -16,6 +16,8 @@ var (
 	ErrResultForgotten = errors.New("the result of the write's earlier attempt is no longer kept")
 	// ErrSlotFenced: the slot is about to move to another shard, unless the move is aborted. Retry shortly.
 	ErrSlotFenced = fmt.Errorf("%w: the key's slot is being moved", shard.ErrStaleEpoch)
+	// ErrEntryBusy: the program was not run, because those before it in its log entry did too much. Retry.
+	ErrEntryBusy = errors.New("other Redis commands have used up the work of a log entry")
 )
 
 // SessionUnknownError is ErrSessionUnknown together with the shard's time.

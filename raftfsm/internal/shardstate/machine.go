@@ -31,6 +31,8 @@ type Machine struct {
 	sessions *sessionTable
 	// found are the sessions of the entry that is being applied, by their rows in it.
 	found []foundSession
+	// work is what the Redis programs of that entry have cost.
+	work int64
 }
 
 // foundSession is the session of an entry's row, as found in the table.
@@ -194,6 +196,7 @@ func (m *Machine) applyOps(s *store.Store, ent *Entry) (any, error) {
 		slices.Reverse(ent.Ops)
 	}
 	m.found = append(m.found[:0], make([]foundSession, len(ent.Sessions))...)
+	m.work = 0
 	r := Results{All: make([]store.Result, len(ent.Ops)), now: s.Time()}
 	var places [store.WarmMax]store.Place
 	for i := range ent.Ops {
@@ -252,7 +255,11 @@ func (m *Machine) applyRun(s *store.Store, slot uint16, op *store.Op, result *st
 	if m.Move().Phase == Fenced && rediseval.CoversShard(op.Value) {
 		return refusedFenced
 	}
+	if m.work > rediseval.EntryWork {
+		return refusedBusy
+	}
 	o := rediseval.Apply(s, &q)
+	m.work += o.Work
 	if o.Status == store.StatusNotOwned && m.Move().Fences(slot) || o.Crossed && m.Move().Fences(uint16(o.Missing)) {
 		return refusedFenced
 	}

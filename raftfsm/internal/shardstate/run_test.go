@@ -123,3 +123,22 @@ func TestACollectionMovesAndIsDroppedInSlices(t *testing.T) {
 		}
 	}
 }
+
+func TestTheRepliesOfAnEntryAreBounded(t *testing.T) {
+	h := newRunHarness(t, 1, allSlots)
+	h.do(0, "set", "big", strings.Repeat("v", 8<<20))
+	p := redis.Program{Commands: resp.AppendCommand(nil, []byte("getex"), []byte("big"))}
+	op := SessionOp{Op: store.Op{Kind: store.OpRun, Key: []byte("big"), Value: p.Append(nil)}}
+	data, _ := new(Encoder).Encode(&Entry{Kind: KindOps, Time: 1000, Ops: slices.Repeat([]SessionOp{op}, 100)})
+	response, _ := h.m.Apply(h.index+1, data)
+	results, replied := response.(Results), 0
+	for _, r := range results.All {
+		replied += len(r.Previous)
+	}
+	if replied == 0 || replied > 137<<20 || !errors.Is(results.Err(99, 1), ErrEntryBusy) {
+		t.Errorf("%d bytes of replies; the last program got %v", replied, results.Err(99, 1))
+	}
+	if v, err := h.do(0, "strlen", "big"); v.Int != 8<<20 {
+		t.Errorf("the next entry got %v, %v", v, err)
+	}
+}

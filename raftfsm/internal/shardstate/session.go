@@ -78,6 +78,8 @@ const (
 	refusedForgotten
 	// refusedFenced: the slot is being handed over, and may yet stay.
 	refusedFenced
+	// refusedBusy: earlier programs have used up the entry's work.
+	refusedBusy
 )
 
 // err is the refusal of a write, at shard time now.
@@ -89,6 +91,8 @@ func (r refusal) err(now store.Time, attempt uint32) error {
 		return ErrResultForgotten
 	case refusedFenced:
 		return ErrSlotFenced
+	case refusedBusy:
+		return ErrEntryBusy
 	}
 	return nil
 }
