@@ -84,6 +84,19 @@ func Query(s *store.Store, q *Request, now store.Time, dst []byte) Outcome {
 
 // run is the evaluation of one program.
 type run struct {
+	program
+	transaction
+
+	// Memory that is reused. Nothing in it may show in a result.
+	writer  resp.Writer
+	argv    [][]byte
+	first   call
+	keys    keyTable
+	scratch []byte
+}
+
+// program is the part of a run that starts anew with each Request.
+type program struct {
 	store                        *store.Store
 	slot                         shard.Slot // by which it was routed
 	rights                       *redis.Rights
@@ -95,15 +108,6 @@ type run struct {
 	// spent is the work of the transactions that have ended.
 	spent int64
 	out   *resp.Writer
-
-	transaction
-
-	// Memory that is reused.
-	writer  resp.Writer
-	argv    [][]byte
-	first   call
-	keys    keyTable
-	scratch []byte
 }
 
 // transaction is the part of a run that starts anew with each transaction.
@@ -124,11 +128,9 @@ var runs = sync.Pool{New: func() any { return new(run) }}
 
 func newRun(s *store.Store, q *Request) *run {
 	r := runs.Get().(*run)
-	r.store, r.slot, r.offset, r.shardTime = s, q.Slot, q.Offset, 0
-	r.query, r.readOnly, r.expiring = false, false, false
+	r.program, r.writer.Buf = program{store: s, slot: q.Slot, offset: q.Offset, out: &r.writer}, r.writer.Buf[:0]
 	r.valueBytesMax = min(cmp.Or(q.ValueBytesMax, s.Limits().ValueBytesMax), s.Limits().ValueBytesMax)
 	r.replyBytesMax = min(cmp.Or(q.ReplyBytesMax, ReplyBytesMax), ReplyBytesMax)
-	r.writer.Buf, r.out = r.writer.Buf[:0], &r.writer
 	return r
 }
 
