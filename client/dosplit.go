@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -175,6 +176,7 @@ var spreads = map[string]*spread{
 	"script|load":   {merge: firstReply, allDatabases: true},
 	"script|flush":  {merge: firstReply, allDatabases: true},
 	"script|exists": {merge: intersectReplies, allDatabases: true},
+	"scriptcount":   {merge: greatestReply, allDatabases: true},
 }
 
 // slots returns a slot of each shard that the command concerns.
@@ -255,6 +257,10 @@ func sumReplies(replies []resp.Value) resp.Value {
 		replies[0].Int += r.Int
 	}
 	return replies[0]
+}
+
+func greatestReply(replies []resp.Value) resp.Value {
+	return slices.MaxFunc(replies, func(a, b resp.Value) int { return cmp.Compare(a.Int, b.Int) })
 }
 
 func joinReplies(replies []resp.Value) resp.Value {

@@ -69,7 +69,7 @@ func (c *Command) Slot(db int, args [][]byte) (shard.Slot, bool) {
 		return 0, true
 	case "cluster|countkeysinslot", "cluster|getkeysinslot":
 		return slotAt(args, 2, 0)
-	case "flushall", "flushstep", "script|exists", "script|flush", "script|load":
+	case "flushall", "flushstep", "script|exists", "script|flush", "script|load", "scriptcount":
 		return 0, false
 	case "scan":
 		if db == 0 {

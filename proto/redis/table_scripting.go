@@ -17,4 +17,5 @@ var scriptingCommands = group("scripting",
 	row("script|load", 3, Write|Grows|NoScript, "Store a script").
 		differs("A shard keeps the 1,000 scripts, or 16 MiB, that were stored last. They survive restarts."),
 	help("script"),
+	row("scriptcount", 1, Internal, "Count a shard's stored scripts"),
 )

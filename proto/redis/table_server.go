@@ -26,7 +26,8 @@ var serverCommands = group("server",
 		differs("It deletes in steps, between which other commands run. In a transaction or script it is atomic, "+
 			"and needs the whole database in one shard."),
 	row("flushstep", 3, Write|Keyspace|Internal, "Delete some of a shard's keys, from a cursor on"),
-	row("info", -1, Local, "Get facts and statistics"),
+	row("info", -1, Local, "Get facts and statistics").
+		differs("number_of_cached_scripts is that of the shard with the most."),
 	container("memory", "Inspect memory use"),
 	row("memory|usage", -3, 0, "Get the bytes that a key takes", at(2, r)).
 		differs("It estimates the bytes in one replica. SAMPLES has no effect."),

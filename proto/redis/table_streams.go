@@ -1,6 +1,6 @@
 package redis
 
-const approximateTrim = "With ~, entries are removed in multiples of 100, or all of them."
+const approximateTrim = "With ~, trimming stops at every 100th entry ever added, whatever the size of the entries."
 
 var streamCommands = group("stream",
 	row("xack", -4, Write, "Acknowledge entries", at(1, w)),
@@ -27,7 +27,8 @@ var streamCommands = group("stream",
 	row("xrange", -4, 0, "Get a range of entries", at(1, r)),
 	row("xread", -4, Blocking, "Get the entries after an ID", streams(r)),
 	row("xreadgroup", -7, Write|Blocking, "Get entries as a group's consumer", streams(rw)).
-		differs("A read of new entries that finds none does not reset the consumer's idle time."),
+		differs("A read that finds nothing still counts as a change of the key, for WATCH and tracking."),
+	row("xretrygroup", -7, Write|Internal, "Try a blocked XREADGROUP again", streams(rw)),
 	row("xrevrange", -4, 0, "Get a range of entries, newest first", at(1, r)),
 	row("xsetid", -3, Write|Grows, "Set a stream's last ID", at(1, w)),
 	row("xtrim", -4, Write, "Delete the oldest entries", at(1, w)).differs(approximateTrim),

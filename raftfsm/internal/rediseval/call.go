@@ -76,8 +76,11 @@ func (c *call) permitted() bool {
 	if c.command.Is(redis.Keyspace) && !c.rights.Allows(nil, c.command.Is(redis.Write)) {
 		return false
 	}
-	if name := c.command.Name; name == "publish" || name == "spublish" {
+	switch c.command.Name {
+	case "publish", "spublish":
 		return c.rights.Allows(c.args[1], true)
+	case "cluster|countkeysinslot", "cluster|getkeysinslot":
+		return c.rights.Allows(nil, false)
 	}
 	for k := range c.command.Keys(c.args) {
 		if name := c.args[k.Index]; k.Read && !c.rights.Allows(name, false) || k.Write && !c.rights.Allows(name, true) {

@@ -28,7 +28,8 @@ const errNoScript = resp.Error("NOSCRIPT No matching script. Please use EVAL.")
 
 func init() {
 	register(handlers{"eval": eval, "eval_ro": eval, "evalsha": evalSHA, "evalsha_ro": evalSHA,
-		"script|load": scriptLoad, "script|exists": scriptExists, "script|flush": scriptFlush})
+		"script|load": scriptLoad, "script|exists": scriptExists, "script|flush": scriptFlush,
+		"scriptcount": scriptCount})
 }
 
 func eval(c *call) error {
@@ -148,6 +149,11 @@ func scriptExists(c *call) error {
 			c.out.Int(0)
 		}
 	}
+	return nil
+}
+
+func scriptCount(c *call) error {
+	c.out.Int(int64(len(c.scriptItems())))
 	return nil
 }
 

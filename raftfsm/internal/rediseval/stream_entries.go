@@ -14,8 +14,9 @@ func init() {
 	})
 }
 
-// Trimming with "~" removes multiples of streamTrimStep entries, and by default at most streamTrimLimit. Redis does the
-// same when all nodes of its tree are full. The result must not depend on our pages, whose layout may change.
+// Trimming with "~" stops where the number of entries ever removed is a multiple of streamTrimStep, and by default
+// removes at most streamTrimLimit. Redis does the same when all nodes of its tree were filled. The result must not
+// depend on our pages, whose layout may change.
 const (
 	streamTrimStep  = 100
 	streamTrimLimit = 100 * streamTrimStep
@@ -86,7 +87,8 @@ func (s *stream) trim(t streamTrim) int {
 		return 0
 	}
 	if p = p.first(t.limit); t.approximate && p.len() < s.length {
-		p.to -= p.len() % streamTrimStep
+		removed := s.entriesAdded - int64(s.length-p.len())
+		p.to -= min(p.len(), int(max(removed, 0)%streamTrimStep))
 	}
 	s.remove(p)
 	s.length -= p.len()
@@ -191,6 +193,7 @@ func xadd(c *call) error {
 func (s *stream) add(id streamID, fields [][]byte) {
 	record := make(streamRecord, 0, 256)
 	for _, field := range fields {
+		s.c.checkValue(len(field))
 		record = record.withBytes(field)
 	}
 	s.k.tree.Put(streamEntryKey(id), record)

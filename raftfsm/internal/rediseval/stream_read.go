@@ -8,12 +8,13 @@ import (
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
-func init() { register(handlers{"xread": xread, "xreadgroup": xreadgroup}) }
+func init() { register(handlers{"xread": xread, "xreadgroup": xreadgroup, "xretrygroup": xretrygroup}) }
 
 // xreadArgs is a parsed XREAD or XREADGROUP.
 type xreadArgs struct {
 	command         string
 	grouped         bool // the command is XREADGROUP
+	retry           bool // of an XREADGROUP that is blocked
 	hasGroup        bool
 	group, consumer []byte
 	count           int64 // 0 or less: all
@@ -24,6 +25,12 @@ type xreadArgs struct {
 func xread(c *call) error { return readStreams(c, &xreadArgs{command: "xread"}) }
 func xreadgroup(c *call) error {
 	return readStreams(c, &xreadArgs{command: "xreadgroup", grouped: true})
+}
+
+// xretrygroup is XREADGROUP, except that finding nothing does not update the time seen. That write would wake every
+// blocked reader of the key, and each of them the others again.
+func xretrygroup(c *call) error {
+	return readStreams(c, &xreadArgs{command: "xreadgroup", grouped: true, retry: true})
 }
 
 func (a *xreadArgs) parse(c *call) (err error) {
@@ -161,8 +168,7 @@ func (a *xreadArgs) serve(s *stream, position streamID) bool {
 	}
 	entries := s.after([]byte{streamEntryPrefix}, g.lastID).first(a.count)
 	if !s.replyNamedEntries(entries) {
-		// Updating only the time seen would wake every blocked reader of the key, and each of them the others again.
-		if !exists {
+		if !exists || !a.retry {
 			g.saveWith(consumer)
 		}
 		return false

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/store"
 )
 
 // streamGenerator makes ids that rise through a round, and groups and consumers whose names test the tree's prefixes.
@@ -163,7 +164,10 @@ func TestApproximateTrimRemovesHundreds(t *testing.T) {
 		xtrim s maxlen ~ 0 limit 199 -> 100
 		xtrim s minid ~ 450 -> 100
 		xrange s - + count 1 -> [["401-0" ["f" "v"]]]
-		xtrim s maxlen ~ 0 -> 350`)
+		xtrim s maxlen 320 -> 30
+		xtrim s maxlen ~ 251 -> 0
+		xtrim s maxlen ~ 200 -> 70
+		xtrim s maxlen ~ 0 -> 250`)
 }
 
 func TestPendingEntriesAge(t *testing.T) {
@@ -186,17 +190,32 @@ func TestPendingEntriesAge(t *testing.T) {
 		xinfo consumers s g -> [["name" "a" "pending" 0 "idle" 57 "inactive" 57]]`)
 }
 
-func TestEmptyGroupReadDoesNotWrite(t *testing.T) {
+func TestEmptyGroupReadWritesUnlessRetried(t *testing.T) {
 	s := newTestShard(t)
 	runStreamScript(t, s, `
 		xgroup create s g 0 mkstream
 		xreadgroup group g a streams s >`)
 	runStreamScript(t, s, fmt.Sprintf(`
 		+100
-		xreadgroup group g a block 0 streams s >
+		xretrygroup group g a block 0 streams s >
 		xack s g 1 -> 0
 		xtrim s maxlen 0 -> 0
-		keyversion s -> %s`, s.do("keyversion", "s")))
+		keyversion s -> %s
+		xreadgroup group g a streams s >
+		+7
+		xinfo consumers s g -> [["name" "a" "pending" 0 "idle" 7 "inactive" -1]]`, s.do("keyversion", "s")))
+}
+
+func TestStreamFieldsAreLimited(t *testing.T) {
+	s := newTestShard(t)
+	long := strings.Repeat("x", store.DefaultLimits().ValueBytesMax+1)
+	for _, pair := range [][2]string{{long, "v"}, {"f", long}} {
+		err := s.do("xadd", "s", "*", pair[0], pair[1]).Err()
+		if err == nil || !strings.Contains(err.Error(), "value_bytes_max") {
+			t.Errorf("got %v", err)
+		}
+	}
+	runStreamScript(t, s, "exists s -> 0")
 }
 
 func TestScriptsMayNotBlockOnStreams(t *testing.T) {

@@ -184,7 +184,11 @@ func (a *attempt) runOn(ctx context.Context, from, to int) ([]byte, error) {
 	if a.ids != nil {
 		ids = a.ids[from:to]
 	}
-	commands := resp.AppendCommand(nil, slices.Concat(a.head, count, a.keys[from:to], ids, a.tail)...)
+	args := slices.Concat(a.head, count, a.keys[from:to], ids, a.tail)
+	if a.woken && is(args[0], "xreadgroup") { // it always writes, which would wake the waiters again
+		args[0] = []byte("xretrygroup")
+	}
+	commands := resp.AppendCommand(nil, args...)
 	if a.woken { // in the same request, which saves the next waiter a write that finds nothing
 		for _, key := range a.keys[from:to] {
 			commands = resp.AppendCommand(commands, []byte("type"), key)

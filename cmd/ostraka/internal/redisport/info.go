@@ -154,6 +154,7 @@ func (s *Server) syncMode() string {
 }
 
 func infoMemory(c *conn, t *infoText) {
+	infoScripts(c, t)
 	m := c.server.memory()
 	if m.policy == "" { // the proxy's user lacks the monitor right
 		return
@@ -163,6 +164,19 @@ func infoMemory(c *conn, t *infoText) {
 	t.add("maxmemory:%d", m.limit)
 	t.add("maxmemory_human:%s", humanBytes(m.limit))
 	t.add("maxmemory_policy:%s", m.policy)
+}
+
+// infoScripts adds nothing if the scripts are not counted in time.
+func infoScripts(c *conn, t *infoText) {
+	cluster, err := c.connect(false)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, infoPatience)
+	defer cancel()
+	if count, err := cluster.Do(ctx, "scriptcount"); err == nil {
+		t.add("number_of_cached_scripts:%d", count.Int)
+	}
 }
 
 func humanBytes(n uint64) string {
