@@ -95,6 +95,7 @@ RACE := CGO_ENABLED=1 $(GOTEST) -race -short -timeout 25m -skip '^($(NOT_RACED))
 
 # These packages run on their own below, have no concurrency, or only measure.
 NOT_RACED_PACKAGES := /(raftfsm|e2e|shard|balance|records|deploy|ostraka-db/ostraka)$$|/bench/
+NOT_RACED_PACKAGES := $(NOT_RACED_PACKAGES)|/(rediseval|pagetree|script|geo|resp|rdb|redis)$$
 
 race: ## run the short tests with the race detector, also in the processes they start
 	$(RACE) $$(go list ./... | grep -vE '$(NOT_RACED_PACKAGES)')

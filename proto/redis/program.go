@@ -24,7 +24,7 @@ type Program struct {
 	Database int
 	// Protocol is that of the replies. The zero value means RESP2.
 	Protocol resp.Protocol
-	// Atomic makes the commands one transaction, with EXEC's reply. Otherwise each is its own.
+	// Atomic makes the commands one transaction, with EXEC's reply. Otherwise each is atomic by itself.
 	Atomic bool
 	// Watched are the conditions of an atomic program.
 	Watched []Watch

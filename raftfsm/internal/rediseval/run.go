@@ -118,6 +118,8 @@ type transaction struct {
 	rand *rand.Rand
 	// spansSlots means that it depends on keys of several slots being in one shard.
 	spansSlots bool
+	// joined means that it holds several commands which need not be atomic.
+	joined bool
 	// quiet drops keyspace events.
 	quiet bool
 	// readKeys is what READKEYS replies next; nil before the first.
@@ -152,19 +154,24 @@ func (r *run) execute(q *Request) Outcome {
 	if !r.store.Owns(uint16(q.Slot)) {
 		return Outcome{Status: store.StatusNotOwned}
 	}
-	for rest := p.Commands; ; {
-		mark := len(r.out.Buf)
+	for rest, join := p.Commands, !r.query; ; {
+		mark, start := len(r.out.Buf), rest
 		r.out.Protocol, r.readOnly, r.transaction = p.Protocol, r.query, transaction{db: p.Database}
 		err := r.transact(func() {
 			if p.Atomic {
 				r.exec(&p)
 				rest = nil
 			} else if len(rest) > 0 {
-				rest = r.next(rest)
+				if rest = r.next(rest); join {
+					rest = r.nextAlike(start, rest)
+				}
 			}
 		})
 		if r.spent += r.work; err != nil {
-			r.out.Buf = r.out.Buf[:mark]
+			if r.out.Buf = r.out.Buf[:mark]; r.joined { // only one of the commands has failed
+				rest, join = start, false
+				continue
+			}
 			missing, crossed := errors.AsType[unservedError](err)
 			if mark > 0 && (crossed || err == errReplyTooLarge) { // it may succeed elsewhere, or alone
 				break
@@ -184,6 +191,28 @@ func (r *run) next(commands []byte) (rest []byte) {
 	r.argv, rest, _ = resp.CutCommand(commands, r.argv[:0]) // DecodeProgram has checked it
 	r.first = call{run: r, args: r.argv}
 	r.first.dispatch()
+	return rest
+}
+
+// nextAlike goes on with the commands that do to the same collection what the first of start has just done, and
+// returns the others. A pipeline of pushes then writes the head and the upper pages once. Strings are left out, because
+// a watch shows each of their values.
+func (r *run) nextAlike(start, rest []byte) []byte {
+	c := r.first.command
+	if c == nil || len(rest) == 0 || len(r.keys.all) != 1 || r.keys.all[0].typ == store.TypeString {
+		return rest
+	}
+	if first, last, _, movable := c.KeyRange(); first != 1 || last != 1 || movable || !c.Is(redis.Write) {
+		return rest
+	}
+	n := bytes.IndexByte(start, '\n') + 1
+	for _, arg := range r.first.args[:2] {
+		n += bytes.IndexByte(start[n:], '\n') + 1 + len(arg) + len("\r\n")
+	}
+	for bytes.HasPrefix(rest, start[:n]) && r.work < programWork && len(r.out.Buf) < programReplyBytes {
+		r.joined = true
+		rest = r.next(rest)
+	}
 	return rest
 }
 
