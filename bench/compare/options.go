@@ -44,8 +44,10 @@ type options struct {
 	failovers int
 	// redisProtocol runs redis-benchmark against Ostraka's Redis port and Redis instead.
 	redisProtocol bool
-	redisServer   string
-	redisClient   string
+	// bullMQ is the path of the example that compares jobs a second instead; empty: none.
+	bullMQ      string
+	redisServer string
+	redisClient string
 }
 
 // keySize in bytes.
@@ -111,6 +113,7 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 		"client of the system redis: per-caller, a connection for each; or joined, as redis-joined always has")
 	set.IntVar(&opts.failovers, "failovers", 0, "instead of throughput, measure how long writes stall after this many kills of etcd's and Ostraka's leaders")
 	set.BoolVar(&opts.redisProtocol, "redis-protocol", false, "instead, drive Ostraka's Redis port and Redis with the same redis-benchmark")
+	set.StringVar(&opts.bullMQ, "bullmq", "", "instead, compare BullMQ's jobs a second with this `script`: docs/examples/bullmq/example.js")
 	quick := set.Bool("quick", false, "a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
 
 	if err := set.Parse(args); err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -56,7 +57,11 @@ func compareProtocol(ctx context.Context, opts *options, stdout, progress io.Wri
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.table, "%d connections, Redis %s\tOstraka\tRedis\tratio (range)\n", protocolConnections, c.replicated.version)
+	fmt.Fprintf(c.table, "\tOstraka\tRedis %s\tratio (range)\n", c.replicated.version)
+	if opts.bullMQ != "" {
+		rate := func(address string) (float64, error) { return c.jobRate(ctx, address) }
+		return errors.Join(c.row("BullMQ jobs/s", opts.rounds, c.single, rate), c.table.Flush())
+	}
 	for _, pipeline := range []int{1, 16} {
 		for _, test := range []string{"set", "get", "hset", "lpush", "zadd"} {
 			name := fmt.Sprintf("%s/s, pipeline %d", strings.ToUpper(test), pipeline)
@@ -170,6 +175,18 @@ func (c *protocolComparison) replicatedRate(ctx context.Context, address string)
 		err = fmt.Errorf("%d writes failed", result.Errors)
 	}
 	return result.OpsPerSecond, errors.Join(err, target.close())
+}
+
+var jobsPerSecond = regexp.MustCompile(`(\d+) a second`)
+
+// jobRate runs the BullMQ example, which fails unless each job completes once.
+func (c *protocolComparison) jobRate(ctx context.Context, address string) (float64, error) {
+	out, _, err := proc.Output(ctx, "node", c.opts.bullMQ, "redis://"+address, "5000")
+	rate := jobsPerSecond.FindSubmatch(out)
+	if err != nil || rate == nil {
+		return 0, errors.Join(err, fmt.Errorf("the example, which needs `npm ci`, printed %q", out))
+	}
+	return strconv.ParseFloat(string(rate[1]), 64)
 }
 
 // collections are the keys that redis-benchmark's tests write, and the commands that count their members.

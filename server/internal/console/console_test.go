@@ -47,6 +47,10 @@ func (c *slowCluster) Get(context.Context, *pb.GetRequest) (*pb.GetResponse, err
 	return &pb.GetResponse{Found: true, Value: c.value}, nil
 }
 
+func (c *slowCluster) TTL(context.Context, *pb.TTLRequest) (*pb.TTLResponse, error) {
+	return &pb.TTLResponse{Found: true}, nil
+}
+
 func newOpenConsole(cluster *slowCluster) *Console {
 	guard := auth.NewGuard(auth.Config{State: func() (*raftfsm.ClusterState, bool) { return nil, true }})
 	return New(Config{Admin: cluster, KV: cluster, Guard: guard, Hosts: func() []string { return nil },
