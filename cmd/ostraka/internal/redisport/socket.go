@@ -1,6 +1,7 @@
 package redisport
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"slices"
@@ -110,7 +111,7 @@ func (s *socket) writeQueue() {
 			_, err = s.Conn.Write(chunk)
 		}
 		s.mu.Lock()
-		s.err = err
+		s.err = cmp.Or(s.err, err) // Close may have come meanwhile, and no goroutine may start while it waits
 		s.account(-len(chunk))
 		select {
 		case s.progress <- struct{}{}:
