@@ -186,7 +186,9 @@ func (c *conn) finishTransaction(commands []queuedCommand, replies []byte) {
 		case len(c.out.Buf)-start > outputBytesMax:
 			c.out.Error("ERR not run, since the transaction's reply is too large")
 		default:
+			mark := len(c.out.Buf)
 			if err := c.handlerOf(q.cmd)(c, args); err != nil {
+				c.out.Buf = c.out.Buf[:mark]
 				c.out.Error(c.errorText(err))
 			}
 		}
