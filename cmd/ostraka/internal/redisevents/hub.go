@@ -82,12 +82,17 @@ func New(cfg Config) *Hub {
 	return h
 }
 
+// Abort ends all watches, and the attempts of blocked commands, which the end of their connections does not cancel.
+func (h *Hub) Abort() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.cancel()
+}
+
 // Close ends all watches and removes the front end from the registry. Call it after the connections are closed, and
 // before their clients are.
 func (h *Hub) Close() {
-	h.mu.Lock()
-	h.cancel()
-	h.mu.Unlock()
+	h.Abort()
 	h.running.Wait()
 	if h.releaseSystem != nil {
 		h.releaseSystem()

@@ -155,7 +155,10 @@ func (s *Server) drain() {
 	for _, c := range s.connections() {
 		c.socket.interruptRead()
 	}
-	defer time.AfterFunc(shutdownGrace, s.cancel).Stop()
+	defer time.AfterFunc(shutdownGrace, func() {
+		s.cancel()
+		s.events.Abort()
+	}).Stop()
 	s.serving.Wait()
 	s.cancel()
 }
