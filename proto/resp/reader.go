@@ -3,6 +3,7 @@ package resp
 import (
 	"bytes"
 	"io"
+	"slices"
 )
 
 // Limits bound what a [Reader] buffers for one command or reply.
@@ -72,6 +73,8 @@ func (r *Reader) makeRoom() {
 	switch {
 	case size == 0, len(unread) == 0 && size > bufferBytesKept:
 		size = bufferBytesMin
+	case size > bufferBytesKept && len(unread) < size/8: // the start of a command must not keep an earlier one's room
+		size = max(bufferBytesKept, 2*len(unread))
 	case len(unread) > size/2, r.full && size < bufferBytesKept:
 		size *= 2
 	}
@@ -82,8 +85,11 @@ func (r *Reader) makeRoom() {
 		return
 	}
 	r.buf, r.start = append(r.buf[:0], unread...), 0
-	if r.left == 0 && cap(r.args) > argumentsKept {
-		r.args, r.spans = nil, nil
+	if cap(r.args) > argumentsKept {
+		if r.left == 0 {
+			r.spans = nil
+		}
+		r.args, r.spans = nil, slices.Clone(r.spans)
 	}
 }
 

@@ -208,3 +208,18 @@ func FuzzNumbers(f *testing.F) {
 		}
 	})
 }
+
+func TestReaderReleasesTheRoomOfALargeCommand(t *testing.T) {
+	large := AppendCommand(nil, make([][]byte, 100_000)...)
+	r := NewReader(io.MultiReader(bytes.NewReader(append(large, "*2\r\n$3\r\nget\r\n$1"...)),
+		strings.NewReader("\r\nk\r\n")))
+	if _, err := r.ReadCommand(); err != nil {
+		t.Fatal(err)
+	}
+	if args, err := r.ReadCommand(); err != nil || fmt.Sprintf("%s", args) != "[get k]" {
+		t.Fatalf("got %q, %v", args, err)
+	}
+	if cap(r.buf) > bufferBytesKept || max(cap(r.args), cap(r.spans)) > argumentsKept {
+		t.Errorf("kept room for %d bytes, %d arguments and %d spans", cap(r.buf), cap(r.args), cap(r.spans))
+	}
+}
