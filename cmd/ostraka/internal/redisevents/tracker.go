@@ -153,6 +153,9 @@ func checkPrefixes(added, existing []string) error {
 		return resp.Error(fmt.Sprintf("ERR a client can track at most %d prefixes", prefixesMax))
 	}
 	for i, prefix := range added {
+		if len(prefix) > nameBytesMax {
+			return resp.Error("ERR a prefix cannot be longer than 64 KiB")
+		}
 		overlaps := func(s string) bool { return strings.HasPrefix(prefix, s) || strings.HasPrefix(s, prefix) }
 		if j := slices.IndexFunc(existing, overlaps); j >= 0 {
 			return resp.Error(fmt.Sprintf(overlap, prefix, "an existing", existing[j]))

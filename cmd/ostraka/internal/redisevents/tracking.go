@@ -17,6 +17,8 @@ const (
 	// defaultTrackedKeys is the default of tracking-table-max-keys, and trackedKeysMax the limit whatever it says.
 	defaultTrackedKeys = 1_000_000
 	trackedKeysMax     = 16_000_000
+	// trackedBytesMax bounds the names in the table. One is entered before a shard has checked its length.
+	trackedBytesMax = 256 << 20
 	// A feed that cannot be synced within probeTimeout counts as interrupted. A front end that is cut off from a shard
 	// would otherwise leave its clients' caches stale for as long as that lasts.
 	probeEvery   = 2 * time.Second
@@ -31,6 +33,7 @@ type tracking struct {
 	// readers has, by stored key, who may have cached it. Each entry holds the feed that it is invalidated by.
 	readers map[string]map[*Conn]*feed
 	items   int
+	bytes   int   // of the items' keys
 	keysMax int64 // 0: trackedKeysMax
 	// broadcasts has the connections in BCAST mode, by feed and prefix.
 	broadcasts map[*feed]map[string]map[*Conn]struct{}
@@ -97,7 +100,7 @@ func (t *tracking) track(ctx context.Context, c *Conn, name []byte) {
 		stored := string(key)
 		put(t.readers, stored, c, f)
 		c.tracker.keys[stored] = struct{}{}
-		t.items++
+		t.items, t.bytes = t.items+1, t.bytes+len(stored)
 		t.evictLocked()
 		t.probeLocked()
 	}
@@ -148,7 +151,7 @@ func (t *tracking) forgetLocked(key string, c *Conn) {
 	t.readers[key][c].releaseLocked()
 	drop(t.readers, key, c)
 	delete(c.tracker.keys, key)
-	t.items--
+	t.items, t.bytes = t.items-1, t.bytes-len(key)
 }
 
 // evictLocked invalidates random keys until the table is within its bound.
@@ -158,7 +161,7 @@ func (t *tracking) evictLocked() {
 		limit = trackedKeysMax
 	}
 	for key, conns := range t.readers {
-		if int64(len(t.readers)) <= limit {
+		if int64(len(t.readers)) <= limit && t.bytes <= trackedBytesMax {
 			return
 		}
 		_, name, _ := shard.SplitStoredKey([]byte(key))

@@ -69,6 +69,8 @@ func TestTheTrackingTableIsBounded(t *testing.T) {
 		t.Fatalf("got %s", got)
 	}
 	c.await("info stats", "tracking_total_keys:2\r")
+	a.dial().refuse("*6\r\n$6\r\nclient\r\n$8\r\ntracking\r\n$2\r\non\r\n$5\r\nbcast\r\n$6\r\nprefix\r\n$70000\r\n"+
+		strings.Repeat("p", 70000), "ERR a prefix cannot be longer")
 }
 
 // A client that caches each reply until it is invalidated ends with the last value, however reads and writes cross.
