@@ -4,12 +4,15 @@ import (
 	"context"
 
 	"github.com/ostraka-db/ostraka/proto/redis"
+	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/shard"
 )
 
 // Effects are what a program does that concerns the hub.
 type Effects struct {
 	conn *Conn
+	// db is the selected database, which a transaction may change.
+	db int
 	// written are the stored keys that it may change.
 	written [][]byte
 	// invalidating are the feeds through which that invalidates keys, and waking those through which it wakes waiters.
@@ -29,7 +32,7 @@ func (c *Conn) Before(ctx context.Context, p *redis.Program) *Effects {
 		ctx, cancel = context.WithTimeout(ctx, probeEvery)
 		defer cancel()
 	}
-	e := &Effects{conn: c}
+	e := &Effects{conn: c, db: p.Database}
 	tracks := c.TakeCaching()
 	for args := range p.All() {
 		if cmd, err := redis.Lookup(args); err == nil {
@@ -60,15 +63,20 @@ func (c *Conn) Before(ctx context.Context, p *redis.Program) *Effects {
 
 func (e *Effects) add(ctx context.Context, cmd *redis.Command, args [][]byte, tracks bool) {
 	c, h := e.conn, e.conn.hub
-	if cmd.Name == "flushall" || cmd.Name == "flushdb" {
+	switch cmd.Name {
+	case "flushall", "flushdb":
 		h.tracking.flushAll()
+	case "select":
+		if db, ok := resp.ParseInt(args[1]); ok && 0 <= db && db < shard.Databases {
+			e.db = int(db)
+		}
 	}
 	for key := range cmd.Keys(args) {
 		if tracks && (!cmd.Is(redis.Write) || cmd.Is(redis.Script)) {
-			h.tracking.track(ctx, c, args[key.Index])
+			h.tracking.track(ctx, c, e.db, args[key.Index])
 		}
 		if key.Write {
-			e.written = append(e.written, shard.StoredKey(c.session.Database, args[key.Index]))
+			e.written = append(e.written, shard.StoredKey(e.db, args[key.Index]))
 		}
 	}
 }

@@ -81,9 +81,9 @@ func (t *tracking) acquire(ctx context.Context, cl *client.Client, keys client.K
 }
 
 // track enters a key that the connection is about to read. If it cannot be watched, the reply is invalidated at once.
-func (t *tracking) track(ctx context.Context, c *Conn, name []byte) {
+func (t *tracking) track(ctx context.Context, c *Conn, db int, name []byte) {
 	h := t.hub
-	key := shard.StoredKey(c.session.Database, name)
+	key := shard.StoredKey(db, name)
 	f, err := t.acquire(ctx, c.session.Client, client.Key(key))
 	if err == nil {
 		t.skipEarlierWrites(ctx, c, f, key)

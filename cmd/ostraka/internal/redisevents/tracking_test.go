@@ -25,6 +25,14 @@ func TestWritesOfAnyKindInvalidate(t *testing.T) {
 	c.expect("[invalidate nil]")
 }
 
+func TestReadsAfterASelectInATransactionAreTracked(t *testing.T) {
+	a, _ := twoFrontEnds(t)
+	c := a.dialRESP3()
+	c.do("client tracking on\r\nmulti\r\nselect 3\r\nget k\r\nexec", "OK", "OK", "QUEUED", "QUEUED", "[OK nil]")
+	a.dial().do("select 3\r\nset k 1", "OK", "OK")
+	c.expect("[invalidate [k]]")
+}
+
 func TestAScriptsReadsAreTracked(t *testing.T) {
 	a, _ := twoFrontEnds(t)
 	c := a.dialRESP3()
