@@ -113,6 +113,9 @@ func Publishes(cmd *redis.Command) bool { return cmd.Name == "publish" || cmd.Na
 // The reply should be the higher of the counts before and after the command. A subscriber may leave as soon as it has
 // the message, and the news of one that has just come to another front end may still be under way.
 func (c *Conn) Receivers(ctx context.Context, args [][]byte) (n int64) {
+	if len(args[1]) > nameBytesMax { // no shard has checked it yet, and patterns are matched under the mutex
+		return 0
+	}
 	h := c.hub
 	k := channel
 	if is(args[0], "spublish") {
