@@ -216,7 +216,8 @@ func (s *sequence) askAll(ctx context.Context, c *redis.Command, sp *spread) ([]
 			return err
 		})
 		again := s.c.routes.Load().slotsEpoch != rt.slotsEpoch
-		for _, err := range errs {
+		for i, err := range errs {
+			outcome.done = outcome.done || replies[i].Kind != 0 && sp.run != nil // see flush
 			again = outcome.add(err) || again
 		}
 		if outcome.err == nil && !again {
@@ -229,6 +230,7 @@ func (s *sequence) askAll(ctx context.Context, c *redis.Command, sp *spread) ([]
 }
 
 // flush deletes a shard's keys in steps, so that other commands run in between. scope is FLUSHSTEP's first argument.
+// A reply beside an error means that some keys were deleted.
 func flush(scope string) func(context.Context, *sequence, shard.Slot) (resp.Value, error) {
 	return func(ctx context.Context, s *sequence, slot shard.Slot) (resp.Value, error) {
 		isMode := func(mode string) bool { return bytes.EqualFold(s.args[1], []byte(mode)) }
@@ -238,10 +240,10 @@ func flush(scope string) func(context.Context, *sequence, shard.Slot) (resp.Valu
 		for cursor, begun := []byte(nil), false; ; begun = true {
 			next, err := s.ask(ctx, slot, []byte("flushstep"), []byte(scope), cursor)
 			switch {
-			case err != nil && begun && !isCrossSlotError(err):
-				return next, fmt.Errorf("%w: the command was applied only in part: %v", ErrOutcomeUnknown, err)
+			case err != nil && begun:
+				return okReply, err
 			case err != nil:
-				return next, err
+				return resp.Value{}, err
 			case next.IsNull():
 				return okReply, nil
 			}

@@ -246,7 +246,7 @@ func (t *tracking) flushLocked(c *Conn) {
 func (t *tracking) sendLocked(c *Conn, names [][]byte) {
 	to := c
 	if id := c.tracker.redirect; id != 0 {
-		if to = t.hub.conns[id]; to == nil {
+		if to = t.hub.conns[id]; to == nil || to.session.User != c.session.User {
 			c.reportBrokenRedirectLocked()
 			return
 		}
