@@ -195,6 +195,7 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	} else {
 		victims = from.Coldest(max(evictSamples*limit, 64), limit)
 	}
+	victims = enough(victims, bytes)
 	ent := shardstate.Entry{Kind: shardstate.KindOps}
 	for size, i := 0, 0; i < len(victims); i++ {
 		v := &victims[i]
@@ -219,4 +220,15 @@ func (s *scheduler) evictSlice(ctx context.Context, l *life, from *store.Store, 
 	}
 	s.host.evicted.Add(uint64(keys))
 	return freed, keys
+}
+
+// enough returns the first victims that free so many bytes. Their number was estimated from the average item, and a
+// collection may be a million items.
+func enough(victims []store.Victim, bytes int64) []store.Victim {
+	for i, v := range victims {
+		if bytes -= int64(v.Bytes); bytes <= 0 {
+			return victims[:i+1]
+		}
+	}
+	return victims
 }

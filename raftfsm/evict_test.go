@@ -513,3 +513,12 @@ func TestSnapshotCostsACacheNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestNoMoreCollectionsAreEvictedThanNeeded(t *testing.T) {
+	victims := []store.Victim{{Bytes: 100}, {Bytes: 1 << 20}, {Bytes: 1 << 20}}
+	for bytes, want := range map[int64]int{100: 1, 5000: 2, 1 << 30: 3} {
+		if got := len(enough(victims, bytes)); got != want {
+			t.Errorf("%d victims for %d bytes, want %d", got, bytes, want)
+		}
+	}
+}

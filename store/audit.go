@@ -151,7 +151,7 @@ func (s *Store) Extent(from uint16, slotsMax int, keysMax, bytesMax int64) (to u
 		}
 		if held++; s.owned.has(slot) {
 			slots++
-			sum.Keys += t.stats.Keys
+			sum.Keys += t.stats.Keys - t.counts.Internal
 			sum.Bytes += t.stats.Bytes
 		}
 	}
