@@ -32,7 +32,6 @@
 //   - A stale state is never younger than it says (freshness.go).
 //   - What this build can't read stops the replica.
 //
-// Start reading at group.go and read.go. Then proposer.go has writes,
-// confirm.go linearizable reads, freshness.go stale reads,
-// leaderlease.go lease reads, and shardtime.go TTLs. docs/raft-edges.md lists what raft leaves to its user.
+// Start reading at group.go and read.go. Then proposer.go has writes, confirm.go linearizable reads, freshness.go stale
+// reads, leaderlease.go lease reads, and shardtime.go TTLs. docs/raft-edges.md lists what raft leaves to its user.
 package raftfsm

@@ -142,13 +142,13 @@ func lower(b byte) byte {
 	return b
 }
 
-// is reports whether arg is word, in any case. word is in lower case.
-func is(arg []byte, word string) bool {
+// IsWord reports whether an argument is a keyword, whatever the case of its ASCII letters.
+func IsWord(arg []byte, word string) bool {
 	if len(arg) != len(word) {
 		return false
 	}
 	for i, b := range arg {
-		if lower(b) != word[i] {
+		if lower(b) != lower(word[i]) {
 			return false
 		}
 	}

@@ -154,7 +154,7 @@ func counted(i int, a access) keySpec {
 func readIf(option string, start int) keySpec {
 	return keySpec{at(1, w).span, func(args [][]byte, s span) span {
 		for i := start; i < len(args); i++ {
-			if is(args[i], option) {
+			if IsWord(args[i], option) {
 				s.access = rw
 			}
 		}
@@ -171,7 +171,7 @@ type option struct {
 // valuesOf returns how many values follow arg, if it is one of the options.
 func valuesOf(arg []byte, options []option) int {
 	for _, o := range options {
-		if is(arg, o.word) {
+		if IsWord(arg, o.word) {
 			return o.values
 		}
 	}
@@ -182,7 +182,7 @@ func valuesOf(arg []byte, options []option) int {
 func stored(start int, others ...option) keySpec {
 	return found(w, func(args [][]byte, s span) span {
 		for i := start; i < len(args)-1; i++ {
-			if is(args[i], "store") || is(args[i], "storedist") {
+			if IsWord(args[i], "store") || IsWord(args[i], "storedist") {
 				i++
 				s.first, s.last = i, i
 			} else {
@@ -199,7 +199,7 @@ var streamOptions = []option{{"block", 1}, {"count", 1}, {"group", 2}}
 func streams(a access) keySpec {
 	return found(a, func(args [][]byte, s span) span {
 		for i := 1; i < len(args); i += 1 + valuesOf(args[i], streamOptions) {
-			if is(args[i], "streams") {
+			if IsWord(args[i], "streams") {
 				if rest := len(args) - 1 - i; rest%2 == 0 {
 					s.first, s.last = i+1, i+rest/2
 				}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strconv"
 
+	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
@@ -18,21 +19,8 @@ const (
 	errOutOfRange = resp.Error("ERR index out of range")
 )
 
-// is reports whether arg is word, in any case. word is in lower case.
-func is(arg []byte, word string) bool {
-	if len(arg) != len(word) {
-		return false
-	}
-	for i, b := range arg {
-		if 'A' <= b && b <= 'Z' {
-			b += 'a' - 'A'
-		}
-		if b != word[i] {
-			return false
-		}
-	}
-	return true
-}
+// is shortens the parsing of options.
+func is(arg []byte, word string) bool { return redis.IsWord(arg, word) }
 
 func parseInt(arg []byte) (int64, error) {
 	if n, ok := resp.ParseInt(arg); ok {

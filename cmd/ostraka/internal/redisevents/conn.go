@@ -176,4 +176,5 @@ func do(ctx context.Context, s Session, commands []byte) (replies [][]byte, err 
 	return replies, err
 }
 
-func is(arg []byte, word string) bool { return bytes.EqualFold(arg, []byte(word)) }
+// is shortens the parsing of options.
+func is(arg []byte, word string) bool { return redis.IsWord(arg, word) }

@@ -1,7 +1,6 @@
 package redisport
 
 import (
-	"bytes"
 	"context"
 	"net"
 	"strings"
@@ -307,7 +306,5 @@ func (c *conn) view() state {
 	return c.shown
 }
 
-// is reports whether an argument is a keyword, in any case.
-func is(arg []byte, word string) bool {
-	return len(arg) == len(word) && bytes.EqualFold(arg, []byte(word))
-}
+// is shortens the parsing of options.
+func is(arg []byte, word string) bool { return redis.IsWord(arg, word) }
