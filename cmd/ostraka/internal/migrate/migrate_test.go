@@ -246,6 +246,10 @@ func TestFollow(t *testing.T) {
 			"XADD jobs * a b", "XADD jobs MAXLEN ~ 10 * c d", "PUBLISH news hello", "RENAME set {set}2", "GETSET b 5",
 			"MULTI", "INCR {t}a", "INCR {t}b", "EXEC", "MULTI", "INCR b", "INCR c", "SELECT 2", "INCR counter", "EXEC",
 			"SELECT 0", "XREADGROUP GROUP g c COUNT 2 STREAMS jobs >")
+		// A delivery time is cut to the shard's clock, which may be a little behind the source's.
+		for _, pending := range source.Do("XPENDING", "jobs", "g", "-", "+", "2").Elements {
+			run(source, fmt.Sprintf("XCLAIM jobs g c 0 %s IDLE 60000", pending.Elements[0].Bytes))
+		}
 		source.Do("EVAL", "redis.call('incr', KEYS[1]); redis.call('incr', KEYS[1])", "1", "scripted")
 		caughtUp(t, source)
 		f.await("the lag is known", func() bool { return f.Status().LagKnown })
