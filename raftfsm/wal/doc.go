@@ -68,8 +68,7 @@
 // # Goroutines
 //
 // Any goroutine may call anything, except that changes of one replica come one at a time. Open starts three goroutines, the
-// writer, the keeper and the watchdog; Close joins them. While it reads, another one reads ahead, and is joined before Open
-// returns. Log.mu is taken before Replica.mu.
+// writer, the keeper and the watchdog; Close joins them. Log.mu is taken before Replica.mu.
 //
 // Start reading at frame.go, then Replica.Append, Log.put and recover.go.
 package wal

@@ -145,8 +145,8 @@ func (w *walker) segment(f *found) error {
 		if !f.gone && f.unreadable == nil && len(f.gaps) == 0 && f.noEnd() == "" {
 			break
 		}
-		if f.load(w.in, f.segmentFile, f.last); f.err != nil {
-			return f.err
+		if err := f.load(w.in, f.segmentFile, f.last); err != nil {
+			return err
 		}
 	}
 	if f.gone { // and so are those before it: the oldest goes first

@@ -158,68 +158,41 @@ type found struct {
 	closed bool
 	total  uint64
 
-	b      []byte
-	frames []placed // the slice that contents has, to be used again
-	err    error
+	// b is the file, which the frames refer to.
+	b []byte
 }
 
-// readAhead is how many segments are read and checked while others are replayed. Each costs its size and more.
-const readAhead = 2
-
-// read visits all segments in order. What it visits is valid until visit returns. Reading and checksums run on a goroutine
-// of their own, ahead of the visits; read joins it.
+// read visits all segments in order. What it visits is valid until visit returns. It holds one segment at a time,
+// because a segment and the list of its frames can take 100 MiB.
 func (in *inventory) read(visit func(*found) error) error {
-	free, ready := make(chan *found, readAhead), make(chan *found, readAhead)
-	free <- &found{b: in.buf}
-	for range readAhead - 1 {
-		free <- new(found)
-	}
-	go func() {
-		defer close(ready)
-		for i, f := range in.files {
-			next, ok := <-free
-			if !ok {
-				return
-			}
-			next.load(in, f, i == len(in.files)-1)
-			failed := next.err != nil
-			ready <- next
-			if failed {
-				return
-			}
+	f := &found{b: in.buf}
+	in.buf = nil
+	for i, file := range in.files {
+		if err := f.load(in, file, i == len(in.files)-1); err != nil {
+			return err
 		}
-	}()
-	var failed error
-	for f := range ready { // to its end, which joins the goroutine
-		if failed == nil {
-			if failed = f.err; failed == nil {
-				failed = visit(f)
-			}
-			if failed != nil {
-				close(free)
-			}
-		}
-		if failed == nil {
-			free <- f
+		if err := visit(f); err != nil {
+			return err
 		}
 	}
-	return failed
+	return nil
 }
 
-func (f *found) load(in *inventory, file segmentFile, last bool) {
-	*f = found{segmentFile: file, last: last, closed: in.closed.segment == file.sequence, total: in.closed.total, b: f.b, frames: f.frames}
+// load reads a segment, and reuses the memory of the one before.
+func (f *found) load(in *inventory, file segmentFile, last bool) (err error) {
+	*f = found{segmentFile: file, contents: contents{frames: f.frames[:0]}, b: f.b,
+		last: last, closed: in.closed.segment == file.sequence, total: in.closed.total}
 	var head segmentHead
-	f.b, head, f.err = readSegment(in.fsys, file.path, file.sequence, f.b)
-	if f.gone = errors.Is(f.err, fs.ErrNotExist); f.gone || errors.As(f.err, &f.unreadable) {
-		f.err = nil
-		return
+	f.b, head, err = readSegment(in.fsys, file.path, file.sequence, f.b)
+	if f.gone = errors.Is(err, fs.ErrNotExist); f.gone || errors.As(err, &f.unreadable) {
+		return nil
 	}
-	if f.err != nil {
-		return
+	if err != nil {
+		return err
 	}
 	f.contents = scan(f.b, head, f.frames)
-	f.frames = f.contents.frames
 	if last && !f.closed && !f.sealed() {
 		f.cut(f.b)
 	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -126,6 +127,10 @@ func (l *Log) removeOldDamaged() error {
 	return nil
 }
 
+// releaseAfterBytes is the size of a log after which the memory for reading it is given back at once. Keys are loaded
+// next, off the Go heap, so they would not cause a collection.
+const releaseAfterBytes = 16 << 20
+
 func (l *Log) recover() error {
 	if err := l.removeUnfinished(); err != nil {
 		return err
@@ -144,6 +149,9 @@ func (l *Log) recover() error {
 	rp := newReplay(l, in.judged)
 	if err := l.replayFiles(rp, in); err != nil {
 		return err
+	}
+	if in.bytes >= releaseAfterBytes {
+		debug.FreeOSMemory()
 	}
 	rp.ended(in.dir, in.closed)
 	l.damaged = rp.finish(unclean)
@@ -252,13 +260,8 @@ func (l *Log) openSegment(path string, head segmentHead, end int64) (*segment, e
 // later is it recorded whom that concerns.
 func (l *Log) rewrite(f *found) error {
 	head := segmentHead{seed: seed{f.sequence, newSalt()}}
-	c := contents{}
 	b := make([]byte, headBytes, f.end+int64(len(f.gaps)+3)*2*frameBytes)
-	add := func(f frame) {
-		at := len(b)
-		b = appendFrame(b, head.seed, int64(at), &f)
-		c.frames = append(c.frames, placed{f, int64(at), len(b) - at})
-	}
+	add := func(f frame) { b = appendFrame(b, head.seed, int64(len(b)), &f) }
 	lost := func(from, to int64, what string) {
 		add(frame{kind: kindLost, index: uint64(from), term: uint64(to), data: []byte(what)})
 	}
@@ -283,7 +286,6 @@ func (l *Log) rewrite(f *found) error {
 	}
 	add(frame{kind: kindSeal, term: head.sequence, index: uint64(len(b)), count: after})
 	head.bytes = int64(len(b))
-	c.head, c.end = head, head.bytes
 	copy(b, head.encode())
 	damaged := len(f.gaps) > 0 || why != ""
 	if damaged {
@@ -291,7 +293,7 @@ func (l *Log) rewrite(f *found) error {
 			return err
 		}
 	}
-	f.contents = c
+	f.b, f.contents = b, scan(b, head, f.frames)
 	err := disk.WriteFileAtomic(l.cfg.FS, f.path, b)
 	if damaged && disk.IsNoSpace(err) { // what is kept for people has taken the reserve
 		if err = disk.RemoveIfThere(l.cfg.FS, f.path+damagedSuffix); err == nil {

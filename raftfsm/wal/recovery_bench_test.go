@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -10,8 +11,8 @@ import (
 
 // BenchmarkOpen reads a log of about 1 GB back, in entries of a size: seconds per GB.
 func BenchmarkOpen(b *testing.B) {
-	for _, size := range []int{200, 16 << 10} {
-		b.Run(map[int]string{200: "200B", 16 << 10: "16KiB"}[size], func(b *testing.B) {
+	for _, size := range []int{40, 200, 16 << 10} {
+		b.Run(fmt.Sprint(size, "B"), func(b *testing.B) {
 			dir, err := os.MkdirTemp(".", "bench-open-")
 			must(b, err)
 			defer os.RemoveAll(dir)
