@@ -33,6 +33,8 @@ type call struct {
 	*run
 	args    [][]byte // args[0] is the name
 	command *redis.Command
+	// held estimates the memory of the members that it has gathered.
+	held int
 }
 
 // callWork is what a command costs beside its keys and bytes.

@@ -23,6 +23,20 @@ const (
 	memberWork = 128
 )
 
+// A command may gather heldBytesMax of members in memory, each counted with heldMemberBytes. The limit on work alone
+// would allow gigabytes.
+const (
+	heldBytesMax    = 256 << 20
+	heldMemberBytes = 64
+)
+
+// hold counts a member that the command keeps until it ends, and aborts the transaction at the limit.
+func (c *call) hold(member []byte) {
+	if c.held += heldMemberBytes + len(member); c.held > heldBytesMax {
+		c.abort(errTooMuchWork)
+	}
+}
+
 // saveChange saves a collection that has changed, and emits the event. An empty collection is deleted.
 func (c *call) saveChange(k *key, length int, class byte, event string) {
 	k.save(int64(length))

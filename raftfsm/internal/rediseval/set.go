@@ -151,6 +151,7 @@ func (c *call) combineSets(combine setOperation, names [][]byte) (members []fiel
 	integers, longest := true, 0
 	for member := range combine(o) {
 		c.spend(memberWork + len(member))
+		c.hold(member)
 		members = append(members, field{name: member})
 		integers, longest = integers && isInteger(member), max(longest, len(member))
 	}

@@ -81,6 +81,7 @@ func union(o *operands) iter.Seq2[[]byte, float64] {
 			if i, ok := positions[string(member)]; ok {
 				result[i].score = o.aggregate.of(result[i].score, score)
 			} else {
+				o.c.hold(member)
 				positions[string(member)] = len(result)
 				result = append(result, scoredMember{member, score})
 			}

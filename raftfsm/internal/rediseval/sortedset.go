@@ -239,6 +239,7 @@ func (z sortedSet) scan(s *memberScan) {
 func (c *call) collect(members iter.Seq2[[]byte, float64]) (collected []scoredMember) {
 	for member, score := range members {
 		c.spend(memberWork + len(member))
+		c.hold(member)
 		collected = append(collected, scoredMember{member, score})
 	}
 	return collected

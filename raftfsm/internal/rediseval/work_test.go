@@ -63,6 +63,19 @@ func TestFruitlessWorkIsCounted(t *testing.T) {
 	}
 }
 
+func TestGatheredMembersAreBounded(t *testing.T) {
+	const memberBytes = 256 << 10
+	s, padding := newTestShard(t), strings.Repeat("x", memberBytes)
+	for i := range heldBytesMax / memberBytes / 2 { // a union holds each member twice
+		s.do("sadd", "{a}set", fmt.Sprint(i, padding))
+	}
+	for _, command := range [][]string{{"sunion", "{a}set"}, {"zunionstore", "{a}to", "1", "{a}set"}} {
+		if err := s.do(command...).Err(); err != errTooMuchWork {
+			t.Errorf("%s: %v", command[0], err)
+		}
+	}
+}
+
 func TestKeysUnderALeaseAreCountedAsWork(t *testing.T) {
 	const n = 500
 	s, slot := newTestShard(t), uint16(shard.SlotOf([]byte("a")))
