@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"iter"
+	"math"
 
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/shard"
@@ -18,19 +19,25 @@ const ErrCrossSlot resp.Error = "CROSSSLOT Keys in request are on different shar
 
 // Program is commands that one shard runs in order. It is stored in the log:
 //
-//	database  protocol  atomic  watches  {database  key length  key  version}…  commands
-//	1 byte    1 byte    1 byte  uvarint   1 byte    uvarint          uvarint    the rest
+//	database  protocol  atomic  trim step  watches  {database  key length  key  version}…  commands
+//	1 byte    1 byte    1 byte  uvarint    uvarint   1 byte    uvarint          uvarint    the rest
 type Program struct {
 	Database int
 	// Protocol is that of the replies. The zero value means RESP2.
 	Protocol resp.Protocol
 	// Atomic makes the commands one transaction, with EXEC's reply. Otherwise each is atomic by itself.
 	Atomic bool
+	// TrimStep is Redis's stream-node-max-entries: trimming a stream with "~" removes a multiple of so many entries.
+	// The zero value means DefaultTrimStep.
+	TrimStep uint16
 	// Watched are the conditions of an atomic program.
 	Watched []Watch
 	// Commands are RESP arrays, one after another, as resp.AppendCommand writes them.
 	Commands []byte
 }
+
+// DefaultTrimStep is the default of Program.TrimStep, as in Redis.
+const DefaultTrimStep = 100
 
 // Watch is the condition that a key still has a version.
 type Watch struct {
@@ -46,6 +53,7 @@ func (p *Program) Append(b []byte) []byte {
 		atomic = 1
 	}
 	b = append(b, databaseByte(p.Database), byte(max(p.Protocol, resp.RESP2)), atomic)
+	b = binary.AppendUvarint(b, uint64(p.TrimStep))
 	b = binary.AppendUvarint(b, uint64(len(p.Watched)))
 	for _, watch := range p.Watched {
 		b = appendField(append(b, databaseByte(watch.Database)), watch.Key)
@@ -64,11 +72,13 @@ func DecodeProgram(b []byte) (Program, error) {
 	p := Program{Database: int(d.byteUpTo(shard.SystemDatabase))}
 	p.Protocol = resp.Protocol(d.byteUpTo(byte(resp.RESP3)))
 	p.Atomic = d.byteUpTo(1) == 1
+	step := d.uvarint()
+	p.TrimStep = uint16(step)
 	for n := d.uvarint(); n > 0 && !d.failed; n-- {
 		p.Watched = append(p.Watched, Watch{int(d.byteUpTo(shard.SystemDatabase)), d.field(), d.uvarint()})
 	}
 	p.Commands = d.rest
-	if d.failed || p.Protocol < resp.RESP2 || !wellFramed(p.Commands) {
+	if d.failed || p.Protocol < resp.RESP2 || step > math.MaxUint16 || !wellFramed(p.Commands) {
 		return Program{}, ErrMalformed
 	}
 	return p, nil

@@ -7,11 +7,12 @@ import (
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
-var exampleProgram = Program{Database: 3, Protocol: resp.RESP3, Atomic: true, Watched: []Watch{{1, []byte("k"), 300}},
+var exampleProgram = Program{Database: 3, Protocol: resp.RESP3, Atomic: true, TrimStep: 10,
+	Watched:  []Watch{{1, []byte("k"), 300}},
 	Commands: resp.AppendCommand(resp.AppendCommand(nil, split("dbsize")...), split("incr k")...)}
 
 // The log holds these bytes.
-const exampleEncoded = "\x03\x03\x01\x01\x01\x01k\xac\x02*1\r\n$6\r\ndbsize\r\n*2\r\n$4\r\nincr\r\n$1\r\nk\r\n"
+const exampleEncoded = "\x03\x03\x01\x0a\x01\x01\x01k\xac\x02*1\r\n$6\r\ndbsize\r\n*2\r\n$4\r\nincr\r\n$1\r\nk\r\n"
 
 func TestProgramFormat(t *testing.T) {
 	if got := exampleProgram.Append(nil); string(got) != exampleEncoded {
@@ -21,9 +22,9 @@ func TestProgramFormat(t *testing.T) {
 	if !reflect.DeepEqual(p, exampleProgram) || p.Flags() != Keyspace|Write|Grows {
 		t.Errorf("decoded as %+v with flags %b: %v", p, p.Flags(), err)
 	}
-	for _, bad := range []string{"", "\x11\x02\x00\x00", "\x00\x01\x00\x00", "\x00\x02\x02\x00", "\x00\x02\x00\xff\x7f",
-		"\x00\x02\x00\x00*0\r\n", exampleEncoded[:len(exampleEncoded)-1],
-		string((&Program{Database: 256}).Append(nil))} {
+	for _, bad := range []string{"", "\x11\x02\x00\x00\x00", "\x00\x01\x00\x00\x00", "\x00\x02\x02\x00\x00",
+		"\x00\x02\x00\x80\x80\x04\x00", "\x00\x02\x00\x00\xff\x7f", "\x00\x02\x00\x00\x00*0\r\n",
+		exampleEncoded[:len(exampleEncoded)-1], string((&Program{Database: 256}).Append(nil))} {
 		if _, err := DecodeProgram([]byte(bad)); err != ErrMalformed {
 			t.Errorf("%q: %v", bad, err)
 		}

@@ -1,6 +1,7 @@
 package redis
 
-const approximateTrim = "With ~, trimming stops at every 100th entry ever added, whatever the size of the entries."
+const approximateTrim = "With ~, trimming stops where the number of entries ever removed is a multiple of " +
+	"stream-node-max-entries, whatever their size."
 
 var streamCommands = group("stream",
 	row("xack", -4, Write, "Acknowledge entries", at(1, w)),

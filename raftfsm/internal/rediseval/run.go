@@ -102,6 +102,7 @@ type program struct {
 	rights                       *redis.Rights
 	valueBytesMax, replyBytesMax int
 	offset, shardTime            store.Time
+	trimStep                     int64
 	// query means that the program is not from the log. readOnly is set for a read-only script too.
 	query, readOnly bool
 	expiring        bool
@@ -154,6 +155,7 @@ func (r *run) execute(q *Request) Outcome {
 	if !r.store.Owns(uint16(q.Slot)) {
 		return Outcome{Status: store.StatusNotOwned}
 	}
+	r.trimStep = int64(cmp.Or(p.TrimStep, redis.DefaultTrimStep))
 	for rest, join := p.Commands, !r.query; ; {
 		mark, start := len(r.out.Buf), rest
 		r.out.Protocol, r.readOnly, r.transaction = p.Protocol, r.query, transaction{db: p.Database}

@@ -14,13 +14,10 @@ func init() {
 	})
 }
 
-// Trimming with "~" stops where the number of entries ever removed is a multiple of streamTrimStep, and by default
-// removes at most streamTrimLimit. Redis does the same when all nodes of its tree were filled. The result must not
-// depend on our pages, whose layout may change.
-const (
-	streamTrimStep  = 100
-	streamTrimLimit = 100 * streamTrimStep
-)
+// Trimming with "~" stops where the number of entries ever removed is a multiple of the program's trim step, and by
+// default takes at most streamTrimStepsMax steps. Redis does the same when all nodes of its tree were filled. The
+// result must not depend on our pages, whose layout may change.
+const streamTrimStepsMax = 100
 
 // streamTrim holds the options that XADD and XTRIM share.
 type streamTrim struct {
@@ -28,6 +25,7 @@ type streamTrim struct {
 	maxLength      int64
 	minID          streamID
 	approximate    bool
+	step           int64
 	limit          int64 // 0: none
 	hasLimit       bool
 }
@@ -60,8 +58,9 @@ func (t *streamTrim) parse(args [][]byte) (rest [][]byte, err error) {
 	return args[1:], err
 }
 
-func (t *streamTrim) validate(required bool) error {
+func (t *streamTrim) validate(required bool, step int64) error {
 	none := !t.byLength && !t.byID
+	t.step = step
 	switch {
 	case none && t.limit != 0:
 		return resp.Error("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
@@ -70,7 +69,7 @@ func (t *streamTrim) validate(required bool) error {
 	case t.hasLimit && !t.approximate:
 		return resp.Error("ERR syntax error, LIMIT cannot be used without the special ~ option")
 	case t.approximate && !t.hasLimit:
-		t.limit = streamTrimLimit
+		t.limit = streamTrimStepsMax * step
 	}
 	return nil
 }
@@ -88,7 +87,7 @@ func (s *stream) trim(t streamTrim) int {
 	}
 	if p = p.first(t.limit); t.approximate && p.len() < s.length {
 		removed := s.entriesAdded - int64(s.length-p.len())
-		p.to -= min(p.len(), int(max(removed, 0)%streamTrimStep))
+		p.to -= min(p.len(), int(max(removed, 0)%t.step))
 	}
 	s.remove(p)
 	s.length -= p.len()
@@ -158,7 +157,7 @@ func xadd(c *call) error {
 	if err := a.parse(c.args[2:]); err != nil {
 		return err
 	}
-	if err := a.trim.validate(false); err != nil {
+	if err := a.trim.validate(false, c.trimStep); err != nil {
 		return err
 	}
 	if len(a.fields) == 0 || len(a.fields)%2 != 0 {
@@ -214,7 +213,7 @@ func xtrim(c *call) error {
 		}
 		args = rest
 	}
-	if err := t.validate(true); err != nil {
+	if err := t.validate(true, c.trimStep); err != nil {
 		return err
 	}
 	s, err := c.stream(c.args[1])

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
 )
 
@@ -134,7 +135,7 @@ func xinfoStream(c *call) error {
 // header begins the map of XINFO STREAM, which will have more fields after these.
 func (w streamInfo) header(s *stream, more int) {
 	// There is no radix tree. Clients expect the fields, so they describe one with full nodes.
-	nodes := (s.length + streamTrimStep - 1) / streamTrimStep
+	nodes := (s.length + redis.DefaultTrimStep - 1) / redis.DefaultTrimStep
 	w.out.Map(7 + more)
 	w.count("length", s.length)
 	w.count("radix-tree-keys", nodes)

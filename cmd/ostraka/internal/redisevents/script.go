@@ -15,9 +15,10 @@ func (c *Conn) TracksScript(cmd *redis.Command) bool {
 	return c.tracker != nil && cmd.Is(redis.Script) && c.tracker.tracksNext()
 }
 
-// RunScript runs a script and tracks the keys that it reads. Only a key that it declares can be entered in time, so any
-// other is invalidated right after the reply.
-func (c *Conn) RunScript(ctx context.Context, cmd *redis.Command, args [][]byte) (reply []byte, err error) {
+// RunScript runs a script as the empty program p, and tracks the keys that it reads. Only a key that it declares can be
+// entered in time, so any other is invalidated right after the reply.
+func (c *Conn) RunScript(ctx context.Context, p *redis.Program, cmd *redis.Command, args [][]byte) (
+	reply []byte, err error) {
 	h := c.hub
 	unread := make(map[string]bool) // the declared keys; true: tracked for this script only
 	h.mu.Lock()
@@ -28,8 +29,7 @@ func (c *Conn) RunScript(ctx context.Context, cmd *redis.Command, args [][]byte)
 	h.mu.Unlock()
 
 	readKeys := resp.AppendCommand(nil, []byte("readkeys"))
-	p := &redis.Program{Database: c.session.Database, Protocol: c.session.Protocol, Atomic: true,
-		Commands: slices.Concat(readKeys, resp.AppendCommand(nil, args...), readKeys)}
+	p.Atomic, p.Commands = true, slices.Concat(readKeys, resp.AppendCommand(nil, args...), readKeys)
 	defer c.Before(ctx, p).After(ctx)
 	c.session.Client.DoAll(ctx, p, func(raw []byte, failed error) { reply, err = bytes.Clone(raw), failed })
 	if err != nil || isError(reply) {

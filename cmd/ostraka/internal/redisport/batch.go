@@ -52,7 +52,7 @@ func (c *conn) runBatch() {
 	if len(b.commands) == 0 {
 		return
 	}
-	b.program.Database, b.program.Protocol = c.db, c.protocol
+	c.stamp(&b.program)
 	if cluster, err := c.connect(b.writes); err != nil {
 		for range b.commands {
 			c.onReply(nil, err)
@@ -64,6 +64,11 @@ func (c *conn) runBatch() {
 		effects.After(c.ctx)
 	}
 	b.program.Commands, b.commands, b.answered, b.writes = reuse(b.program.Commands), b.commands[:0], 0, false
+}
+
+// stamp gives a program the settings that its commands run with.
+func (c *conn) stamp(p *redis.Program) {
+	p.Database, p.Protocol, p.TrimStep = c.db, c.protocol, uint16(c.server.trimStep.Load())
 }
 
 func (c *conn) onReply(raw []byte, err error) {

@@ -43,6 +43,8 @@ var settings = map[string]setting{
 	"slowlog-log-slower-than": integer(-1, math.MaxInt64,
 		func(s *Server) *atomic.Int64 { return &s.slowlog.thresholdUs }),
 	"slowlog-max-len": integer(0, slowlogLengthMax, func(s *Server) *atomic.Int64 { return &s.slowlog.lengthMax }),
+
+	"stream-node-max-entries": integer(1, math.MaxUint16, func(s *Server) *atomic.Int64 { return &s.trimStep }),
 }
 
 func fixed(value string) setting { return setting{get: func(*conn) string { return value }} }

@@ -35,6 +35,9 @@ func TestPlainPort(t *testing.T) {
 			"*support disabled"},
 		{"hello 4;hello 3 setname x;client getname;config get databases;auth x", "NOPROTO*",
 			`["server" "redis" * "proto" 3 *`, `"x"`, `["databases" "16"]`, "ERR AUTH <password>*"},
+		{"config set stream-node-max-entries 2;xadd s 1 a b;xadd s 2 a b;xadd s 3 a b;xtrim s maxlen ~ 2;multi;" +
+			"xtrim s maxlen ~ 1;exec;config set stream-node-max-entries 0", "OK", "*", "*", "*", "0", "OK", "QUEUED",
+			"[2]", "ERR CONFIG SET failed*"},
 		{"client reply skip;incr c;incr c;client reply off;incr c;nope;client reply on;get c", "2", "OK", `"3"`},
 		{"multi;incr {b}d;client getname;select 2;incr a;exec;get a;client info", "OK", "QUEUED", "QUEUED", "QUEUED",
 			"QUEUED", "[1 nil OK 1]", `"1"`, "* db=2 *"},

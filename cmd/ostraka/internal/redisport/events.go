@@ -98,7 +98,9 @@ func trackedScript(c *conn, args [][]byte) error {
 	if _, err := c.connect(cmd.Is(redis.Write)); err != nil {
 		return c.noteFailure(err)
 	}
-	reply, err := c.events.RunScript(c.ctx, cmd, args)
+	var p redis.Program
+	c.stamp(&p)
+	reply, err := c.events.RunScript(c.ctx, &p, cmd, args)
 	c.out.Buf = append(c.out.Buf, reply...)
 	return c.noteFailure(err)
 }

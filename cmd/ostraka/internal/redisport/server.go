@@ -28,6 +28,7 @@ import (
 
 	"github.com/ostraka-db/ostraka/client"
 	"github.com/ostraka-db/ostraka/cmd/ostraka/internal/redisevents"
+	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/server"
 )
 
@@ -75,6 +76,7 @@ type Server struct {
 	topology topology
 	stats    *stats
 	slowlog  slowlog
+	trimStep atomic.Int64 // stream-node-max-entries
 	// buffered is the sum of what all connections hold of large input and unsent output, in bytes.
 	buffered atomic.Int64
 	warnings rate.Sometimes
@@ -101,6 +103,7 @@ func New(cfg Config) *Server {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.slowlog.thresholdUs.Store(slowlogThresholdUs)
 	s.slowlog.lengthMax.Store(slowlogLength)
+	s.trimStep.Store(redis.DefaultTrimStep)
 	if cfg.Node != nil {
 		s.front = cfg.Node.FrontEnd()
 	}

@@ -148,7 +148,8 @@ func exec(c *conn, _ [][]byte) error {
 		return resp.Error("EXECABORT Transaction discarded because of previous errors.")
 	}
 	p := &tx.program
-	p.Database, p.Protocol, p.Atomic = c.db, c.protocol, true
+	p.Atomic = true
+	c.stamp(p)
 	for i, q := range tx.commands {
 		tx.commands[i].receivers = c.countReceivers(q.cmd, q.encoded)
 	}
