@@ -41,6 +41,8 @@ type HotKey struct {
 	ReadsPerSecond  float64    `json:"reads_per_second"`
 	WritesPerSecond float64    `json:"writes_per_second"`
 	ErrorPerSecond  float64    `json:"error_per_second"`
+	// Database is the Redis database of the key.
+	Database int `json:"redis_db,omitempty"`
 }
 
 // LargeKey is a large key. Bytes counts the key and its value.
@@ -49,6 +51,8 @@ type LargeKey struct {
 	Slot  shard.Slot `json:"slot"`
 	Shard shard.ID   `json:"shard"`
 	Bytes int64      `json:"bytes"`
+	// Database is the Redis database of the key.
+	Database int `json:"redis_db,omitempty"`
 }
 
 // usageKeysMax is the most keys that a node reports.
@@ -76,10 +80,12 @@ func (a *Admin) Usage(ctx context.Context, slots bool, keys int) (*Usage, error)
 	}
 	for _, h := range resp.GetHottest() {
 		u.Hottest = append(u.Hottest, HotKey{Key: h.GetKey(), Slot: shard.Slot(h.GetSlot()), Shard: shard.ID(h.GetShard()),
-			ReadsPerSecond: h.GetReadsPerSecond(), WritesPerSecond: h.GetWritesPerSecond(), ErrorPerSecond: h.GetErrorPerSecond()})
+			ReadsPerSecond: h.GetReadsPerSecond(), WritesPerSecond: h.GetWritesPerSecond(),
+			ErrorPerSecond: h.GetErrorPerSecond(), Database: int(h.GetDatabase())})
 	}
 	for _, l := range resp.GetLargest() {
-		u.Largest = append(u.Largest, LargeKey{Key: l.GetKey(), Slot: shard.Slot(l.GetSlot()), Shard: shard.ID(l.GetShard()), Bytes: l.GetBytes()})
+		u.Largest = append(u.Largest, LargeKey{Key: l.GetKey(), Slot: shard.Slot(l.GetSlot()), Shard: shard.ID(l.GetShard()),
+			Bytes: l.GetBytes(), Database: int(l.GetDatabase())})
 	}
 	return u, nil
 }

@@ -952,8 +952,10 @@ type HotKey struct {
 	WritesPerSecond float64                `protobuf:"fixed64,5,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
 	// By how much both together may be too high.
 	ErrorPerSecond float64 `protobuf:"fixed64,6,opt,name=error_per_second,json=errorPerSecond,proto3" json:"error_per_second,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The Redis database of the key.
+	Database      uint32 `protobuf:"varint,7,opt,name=database,proto3" json:"database,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HotKey) Reset() {
@@ -1028,13 +1030,22 @@ func (x *HotKey) GetErrorPerSecond() float64 {
 	return 0
 }
 
+func (x *HotKey) GetDatabase() uint32 {
+	if x != nil {
+		return x.Database
+	}
+	return 0
+}
+
 type LargeKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Slot  uint32                 `protobuf:"varint,2,opt,name=slot,proto3" json:"slot,omitempty"`
 	Key   []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Of key and value.
-	Bytes         int64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes int64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The Redis database of the key.
+	Database      uint32 `protobuf:"varint,5,opt,name=database,proto3" json:"database,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1093,6 +1104,13 @@ func (x *LargeKey) GetKey() []byte {
 func (x *LargeKey) GetBytes() int64 {
 	if x != nil {
 		return x.Bytes
+	}
+	return 0
+}
+
+func (x *LargeKey) GetDatabase() uint32 {
+	if x != nil {
+		return x.Database
 	}
 	return 0
 }
@@ -3381,19 +3399,21 @@ const file_ostraka_v1_admin_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1a\n" +
 	"\bexpiring\x18\x05 \x01(\x03R\bexpiring\x12(\n" +
 	"\x10reads_per_second\x18\x06 \x01(\x01R\x0ereadsPerSecond\x12*\n" +
-	"\x11writes_per_second\x18\a \x01(\x01R\x0fwritesPerSecond\"\xc4\x01\n" +
+	"\x11writes_per_second\x18\a \x01(\x01R\x0fwritesPerSecond\"\xe0\x01\n" +
 	"\x06HotKey\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12(\n" +
 	"\x10reads_per_second\x18\x04 \x01(\x01R\x0ereadsPerSecond\x12*\n" +
 	"\x11writes_per_second\x18\x05 \x01(\x01R\x0fwritesPerSecond\x12(\n" +
-	"\x10error_per_second\x18\x06 \x01(\x01R\x0eerrorPerSecond\"\\\n" +
+	"\x10error_per_second\x18\x06 \x01(\x01R\x0eerrorPerSecond\x12\x1a\n" +
+	"\bdatabase\x18\a \x01(\rR\bdatabase\"x\n" +
 	"\bLargeKey\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xd3\x01\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1a\n" +
+	"\bdatabase\x18\x05 \x01(\rR\bdatabase\"\xd3\x01\n" +
 	"\rUsageResponse\x12+\n" +
 	"\x05slots\x18\x01 \x03(\v2\x15.ostraka.v1.SlotUsageR\x05slots\x12,\n" +
 	"\ahottest\x18\x02 \x03(\v2\x12.ostraka.v1.HotKeyR\ahottest\x12.\n" +

@@ -171,6 +171,14 @@ func brief(key []byte) string {
 	return fmt.Sprintf("%s… (%d bytes)", printable(key[:most]), len(key))
 }
 
+// briefIn is brief for a key of any Redis database.
+func briefIn(db int, key []byte) string {
+	if db == 0 {
+		return brief(key)
+	}
+	return fmt.Sprintf("%s (database %d)", brief(key), db)
+}
+
 func (a *app) printHotKeys(u *client.Usage, asJSON bool) error {
 	if asJSON {
 		type hot struct {
@@ -198,11 +206,11 @@ func (a *app) printHotKeys(u *client.Usage, asJSON bool) error {
 	fmt.Fprintln(t, "HOTTEST\tSHARD\tSLOT\tREADS/S\tWRITES/S\t±")
 	for _, h := range u.Hottest {
 		fmt.Fprintf(t, "%s\t%d\t%d\t%.0f\t%.0f\t%.0f\n",
-			brief(h.Key), h.Shard, h.Slot, h.ReadsPerSecond, h.WritesPerSecond, h.ErrorPerSecond)
+			briefIn(h.Database, h.Key), h.Shard, h.Slot, h.ReadsPerSecond, h.WritesPerSecond, h.ErrorPerSecond)
 	}
 	fmt.Fprintln(t, "\nLARGEST\tSHARD\tSLOT\tBYTES")
 	for _, l := range u.Largest {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", brief(l.Key), l.Shard, l.Slot, readableBytes(uint64(l.Bytes)))
+		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", briefIn(l.Database, l.Key), l.Shard, l.Slot, readableBytes(uint64(l.Bytes)))
 	}
 	return t.Flush()
 }

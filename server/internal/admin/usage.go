@@ -90,12 +90,13 @@ func addShardUse(answer *ostrakapb.UsageResponse, u *raftfsm.ShardUse) {
 		}
 	}
 	for _, h := range u.Hottest {
-		told := &ostrakapb.HotKey{Shard: uint32(u.Shard), Slot: uint32(h.Slot), Key: h.Key,
+		db, name, _ := shard.SplitStoredKey(h.Key)
+		told := &ostrakapb.HotKey{Shard: uint32(u.Shard), Slot: uint32(h.Slot), Database: uint32(db), Key: name,
 			ReadsPerSecond: rate(h.Reads), ErrorPerSecond: rate(h.Error)}
 		if u.Leads {
 			told.WritesPerSecond = rate(h.Writes)
 		}
-		if told.ReadsPerSecond > 0 || told.WritesPerSecond > 0 {
+		if shard.IsUserKey(h.Key) && told.ReadsPerSecond+told.WritesPerSecond > 0 {
 			answer.Hottest = append(answer.Hottest, told)
 		}
 	}
@@ -103,8 +104,10 @@ func addShardUse(answer *ostrakapb.UsageResponse, u *raftfsm.ShardUse) {
 		return
 	}
 	for _, l := range u.Largest {
-		answer.Largest = append(answer.Largest,
-			&ostrakapb.LargeKey{Shard: uint32(u.Shard), Slot: uint32(l.Slot), Key: l.Key, Bytes: l.Bytes})
+		if db, name, _ := shard.SplitStoredKey(l.Key); shard.IsUserKey(l.Key) {
+			answer.Largest = append(answer.Largest, &ostrakapb.LargeKey{Shard: uint32(u.Shard), Slot: uint32(l.Slot),
+				Database: uint32(db), Key: name, Bytes: l.Bytes})
+		}
 	}
 }
 
@@ -125,13 +128,14 @@ func mergeUsage(parts []*ostrakapb.UsageResponse, keys int) *ostrakapb.UsageResp
 			answer.Slots = append(answer.Slots, s)
 		}
 		for _, h := range part.GetHottest() {
-			if sum := hot[string(h.GetKey())]; sum != nil {
+			key := string(shard.StoredKey(int(h.GetDatabase()), h.GetKey()))
+			if sum := hot[key]; sum != nil {
 				sum.ReadsPerSecond += h.ReadsPerSecond
 				sum.WritesPerSecond += h.WritesPerSecond
 				sum.ErrorPerSecond += h.ErrorPerSecond
 				continue
 			}
-			hot[string(h.GetKey())] = h
+			hot[key] = h
 			answer.Hottest = append(answer.Hottest, h)
 		}
 		answer.Largest = append(answer.Largest, part.GetLargest()...)

@@ -6,6 +6,7 @@ import (
 
 	ostrakapb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/raftfsm"
+	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -39,6 +40,22 @@ func TestUsageIsMerged(t *testing.T) {
 	if few := mergeUsage([]*ostrakapb.UsageResponse{uses(true, 10)}, 1); len(few.Hottest) != 1 ||
 		string(few.Hottest[0].Key) != "hot" {
 		t.Errorf("at most one: %v", few.Hottest)
+	}
+}
+
+func TestUsageNamesKeysAsTheirUsersDo(t *testing.T) {
+	use := &raftfsm.ShardUse{Leads: true, Window: time.Second}
+	for i, db := range []int{0, 1, shard.SystemDatabase} {
+		key := shard.StoredKey(db, []byte("k"))
+		use.Hottest = append(use.Hottest, store.HotKey{Key: key, Reads: uint64(1 + i)})
+		use.Largest = append(use.Largest, store.LargeKey{Key: key, Bytes: int64(1 + i)})
+	}
+	part := new(ostrakapb.UsageResponse)
+	addShardUse(part, use)
+	got := mergeUsage([]*ostrakapb.UsageResponse{part}, 3)
+	if len(got.Hottest) != 2 || got.Hottest[0].Database != 1 || string(got.Hottest[0].Key) != "k" ||
+		len(got.Largest) != 2 || got.Largest[0].Database != 1 || string(got.Largest[0].Key) != "k" {
+		t.Errorf("%v", got)
 	}
 }
 

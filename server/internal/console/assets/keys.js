@@ -15,10 +15,14 @@ const keyLink = (key, state = {}) => html('a',
 
 const failure = error => html('div', { class: 'notice warning', role: 'alert' }, withCode(error.message));
 
+// The browser shows only database 0.
+const hotKey = k => k.key && !k.database ? keyLink(k.key) :
+  html('span', { class: 'key' }, show(atob(k.key ?? ''), { bytesMax: 160 }), ` (database ${k.database ?? 0})`);
+
 export function hotKeysPage() {
   const body = html('div', { class: 'pair hot-keys' });
   const keyTable = (keys, columns, none) => keys.length === 0 ? empty(none) :
-    table([['Key', k => keyLink(k.key), 'title grow'], ['Shard', k => String(k.shard), 'number'],
+    table([['Key', hotKey, 'title grow'], ['Shard', k => String(k.shard), 'number'],
       ['Slot', k => String(k.slot), 'number'], ...columns], keys);
   return {
     body,
