@@ -13,17 +13,18 @@ import (
 
 func TestConfigRefusesNumbers(t *testing.T) {
 	for names, change := range map[string]func(*Config){
-		"drain-timeout":              func(c *Config) { c.DrainTimeout = -time.Second },
-		"election-timeout":           func(c *Config) { c.Timing.Election = -time.Second },
-		"verify-share":               func(c *Config) { c.Verify.Share = 101 },
-		"expiry-share":               func(c *Config) { c.Reaping.Share = -1 },
-		"LeaderLease":                func(c *Config) { c.Timing.LeaderLease = 2 * time.Second },
-		"snapshot-trailing-entries":  func(c *Config) { c.Snapshots.TrailingEntries = 1<<64 - 1 },
-		"InFlightMax":                func(c *Config) { c.Proposer.InFlightMax = -1 },
-		"streams_per_connection_max": func(c *Config) { c.Limits.StreamsPerConnectionMax = 1 << 32 },
-		"open file limit is 20":      func(c *Config) { c.descriptors = 20 },
-		"leaves room for 576":        func(c *Config) { c.descriptors, c.Limits.ConnectionsMax = 1024, 1000 },
-		"--advertise":                func(c *Config) { c.Listen = "[::%eth0]:7400" },
+		"drain-timeout":                           func(c *Config) { c.DrainTimeout = -time.Second },
+		"election-timeout":                        func(c *Config) { c.Timing.Election = -time.Second },
+		"verify-share":                            func(c *Config) { c.Verify.Share = 101 },
+		"expiry-share":                            func(c *Config) { c.Reaping.Share = -1 },
+		"LeaderLease":                             func(c *Config) { c.Timing.LeaderLease = 2 * time.Second },
+		"snapshot-trailing-entries":               func(c *Config) { c.Snapshots.TrailingEntries = 1<<64 - 1 },
+		"InFlightMax":                             func(c *Config) { c.Proposer.InFlightMax = -1 },
+		"streams_per_connection_max":              func(c *Config) { c.Limits.StreamsPerConnectionMax = 1 << 32 },
+		"open file limit is 20":                   func(c *Config) { c.descriptors = 20 },
+		"limit is 90: raise it (ulimit -n) to 96": func(c *Config) { c.descriptors, c.FrontEnd.ConnectionsMax = 90, 100 },
+		"leaves room for 576":                     func(c *Config) { c.descriptors, c.Limits.ConnectionsMax = 1024, 1000 },
+		"--advertise":                             func(c *Config) { c.Listen = "[::%eth0]:7400" },
 	} {
 		cfg := Config{ID: "n1", DataDir: "unused", Listen: "127.0.0.1:7400"}
 		change(&cfg)

@@ -29,17 +29,27 @@ func (c *Config) checkDescriptors() (err error) {
 		}
 	}
 	c.FrontEnd.ConnectionsMax = max(min(c.FrontEnd.ConnectionsMax, c.descriptors/3), 0)
-	c.descriptors -= c.FrontEnd.ConnectionsMax
-	if c.descriptors < connlimit.DescriptorsMin {
+	if least := c.withFrontEnd(connlimit.DescriptorsMin); c.descriptors < least {
 		return fmt.Errorf("%w: the open file limit is %d: raise it (ulimit -n) to %d at least",
-			ErrConfig, c.descriptors, connlimit.DescriptorsMin)
+			ErrConfig, c.descriptors, least)
 	}
 	asked := c.Limits.ConnectionsMax
-	if fit := connlimit.Divide(c.descriptors, asked, 0, 0).Clients; fit < asked {
+	if fit := connlimit.Divide(c.ownDescriptors(), asked, 0, 0).Clients; fit < asked {
 		return fmt.Errorf("%w: connections-max is %d, but the open file limit of %d leaves room for %d: "+
 			"lower it, or raise the limit (ulimit -n)", ErrConfig, asked, c.descriptors, fit)
 	}
 	return nil
+}
+
+// ownDescriptors is what the front end's connections leave of the open file limit.
+func (c *Config) ownDescriptors() int { return c.descriptors - c.FrontEnd.ConnectionsMax }
+
+// withFrontEnd returns an open file limit that leaves the node so many descriptors of its own.
+func (c *Config) withFrontEnd(own int) int {
+	if c.FrontEnd.ConnectionsMax == 0 {
+		return own
+	}
+	return own * 3 / 2
 }
 
 // budget divides the node's descriptors for its part of a cluster; m is nil while it belongs to none.
@@ -53,7 +63,7 @@ func (c *Config) budget(m *shard.Map) connlimit.Budget {
 			}
 		}
 	}
-	return connlimit.Divide(c.descriptors, c.Limits.ConnectionsMax, replicas, peers)
+	return connlimit.Divide(c.ownDescriptors(), c.Limits.ConnectionsMax, replicas, peers)
 }
 
 // limitGRPC bounds the connections of the gRPC port, and logs the bound.
@@ -83,7 +93,7 @@ func (n *Node) reserveDescriptors(m *shard.Map) {
 	}
 	if b.FilesWanted > b.Files {
 		n.cfg.Logger.Warn("the open file limit is low for this node's shards: raise it (ulimit -n)",
-			"open_file_limit", n.cfg.descriptors, "recommended", 2*b.FilesWanted)
+			"open_file_limit", n.cfg.descriptors, "recommended", n.cfg.withFrontEnd(2*b.FilesWanted))
 	}
 }
 

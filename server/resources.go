@@ -13,7 +13,7 @@ func (n *Node) resources() *ostrakapb.NodeResources {
 		DiskFreeBytes:      machine.FreeBytes(n.cfg.DataDir),
 		MachineMemoryBytes: machine.MemoryBytes(),
 		OpenFilesLimit:     uint32(n.cfg.descriptors),
-		OpenFilesWanted:    uint32(2 * budget.FilesWanted), // files get half of the limit at most
+		OpenFilesWanted:    uint32(n.cfg.withFrontEnd(2 * budget.FilesWanted)), // files get half of the limit at most
 		ConnectionsMax:     uint32(budget.Clients),
 	}
 	if n.listener != nil {
