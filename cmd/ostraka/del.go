@@ -28,7 +28,7 @@ func (a *app) delCommand(cmd *cobra.Command) *cobra.Command {
 		return argumentCount(1, unlimited)(cmd, args)
 	}
 	cmd.Flags().BoolVar(&byPrefix, "prefix", false, "treat the arguments as prefixes")
-	cmd.Flags().BoolVar(&all, "all", false, "delete every key in the cluster")
+	cmd.Flags().BoolVar(&all, "all", false, "delete every key of database 0")
 	cmd.MarkFlagsMutuallyExclusive("prefix", "all")
 	k.add(cmd)
 	addJSON(cmd, &asJSON)

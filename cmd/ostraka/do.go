@@ -30,7 +30,8 @@ A string is printed as it is. The elements of a list of results get a line each,
 unprintable characters. The exit code is 3 for a null reply, and 1 for an error reply. With --json, a string that is
 not UTF-8 becomes {"base64":"…"}.
 
-Blocking commands do not wait. Commands about a connection, such as MULTI and SUBSCRIBE, need a Redis client.`,
+Blocking commands do not wait. Commands about a connection or a node, such as MULTI, SUBSCRIBE and INFO, need a Redis
+client.`,
 		Example: `  ostraka do hset user:7 name Ada city London
   ostraka do --json hgetall user:7
   ostraka do --db 1 lrange jobs 0 -1`,

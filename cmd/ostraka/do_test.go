@@ -79,6 +79,10 @@ func TestDo(t *testing.T) {
 			t.Errorf("%s: %+v", row.line, got)
 		}
 	}
+	s.must("", "do --db 2 set elsewhere 1")
+	if got := s.run("", "export --format csv"); got.code != exitError || !strings.Contains(got.errOut, "databases 1 to") {
+		t.Errorf("CSV with keys in another database: %+v", got)
+	}
 	if got := s.must("do lrange l 0 -1\n", "repl"); got != "--json\n" {
 		t.Errorf("in the repl: %q", got)
 	}

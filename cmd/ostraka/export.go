@@ -83,8 +83,14 @@ func (a *app) export(ctx context.Context, kv keyValue, f records.Format, keys cl
 	run := &exportRun{a: a, format: f, writer: records.NewWriter(a.out, f), shown: a.newProgress("exporting", -1)}
 	defer run.shown.end()
 	run.redis = collections.Exporter{Cluster: kv, Options: reads, Write: run.write, Changed: run.changed}
+	if f != records.JSONLines {
+		run.redis.Write = func(records.Record) error {
+			return hintedError{errors.New("left out keys that a scan does not show"),
+				"only --format jsonl holds the Redis databases 1 to 15, and the empty key"}
+		}
+	}
 	err := run.scan(ctx, kv.Scan(ctx, keys, options...))
-	if err == nil && f == records.JSONLines && len(keys.Start) == 0 {
+	if err == nil && len(keys.Start) == 0 {
 		if err = run.redis.Databases(ctx); errors.Is(err, client.ErrUnsupported) { // the cluster has none
 			err = nil
 		}

@@ -82,7 +82,8 @@ Redis's options are accepted after the value: EX SECONDS, PX MILLISECONDS, NX, X
 batch to delete several atomically.
 
 With --prefix, deletes every key that begins with one of the arguments. Keys written meanwhile may survive. If it is
-interrupted, run it again. An empty prefix, as from an unset shell variable, is refused: --all deletes every key.`,
+interrupted, run it again. An empty prefix, as from an unset shell variable, is refused: --all deletes every key of
+database 0. ` + "`ostraka do flushall` also deletes the other Redis databases.",
 	example: `  ostraka del greeting
   ostraka del a b c --json
   ostraka del --prefix session:`,
