@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha1"
 	"fmt"
@@ -152,6 +153,11 @@ func (r *redisClient) transferWatched(ctx context.Context, from, to string, amou
 		balances, err := c.send([]string{"WATCH", from, to}, []string{"MGET", from, to})
 		if err == nil {
 			err = scanIntegers(balances, &seen.From, &seen.To)
+		}
+		if code, _ := errorCode(err); code == "MOVED" {
+			// The connection stays open, and WATCH may have succeeded: it would abort a later transaction.
+			_, failed := c.send([]string{"UNWATCH"})
+			err = cmp.Or(failed, err)
 		}
 		if err != nil {
 			return balances, ofRead(err)

@@ -161,3 +161,32 @@ func TestRedisOutcomes(t *testing.T) {
 		}
 	}
 }
+
+func TestARedirectLeavesNoWatchBehind(t *testing.T) {
+	watching := make(chan bool, 1)
+	r := newRedisClient(RedisConfig{Plain: []string{"a", "b"}}, 0, func(_ context.Context, to string) (net.Conn, error) {
+		if to != "a" {
+			return nil, errors.New("connection refused")
+		}
+		ours, theirs := net.Pipe()
+		go func() {
+			last := ""
+			for reader := resp.NewReader(theirs); ; {
+				args, err := reader.ReadCommand()
+				if err != nil {
+					watching <- last != "UNWATCH"
+					return
+				}
+				last = string(args[0])
+				theirs.Write([]byte(map[bool]string{false: "+OK\r\n", true: "-MOVED 7 b\r\n"}[last == "MGET"]))
+			}
+		}()
+		return ours, nil
+	})
+	if _, err := r.transferWatched(t.Context(), "x", "y", 1); !errors.Is(err, client.ErrUnavailable) {
+		t.Error(err)
+	}
+	if r.close(); <-watching {
+		t.Error("the first node still has the watch")
+	}
+}
