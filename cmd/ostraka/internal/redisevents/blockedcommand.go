@@ -142,8 +142,8 @@ type attempt struct {
 // run returns the command's reply, or nil if there is nothing to read. Keys of different shards are tried in order.
 func (a *attempt) run(ctx context.Context) (reply []byte, err error) {
 	a.drained = make([]bool, len(a.keys))
-	if cl := a.session.Client; a.destination != nil && a.session.Database == 0 &&
-		cl.ShardOf(shard.StoredKey(0, a.keys[0])) != cl.ShardOf(shard.StoredKey(0, a.destination)) {
+	if m, db := a.session.Client.Map(), a.session.Database; a.destination != nil &&
+		m.ShardOf(shard.SlotIn(db, a.keys[0])) != m.ShardOf(shard.SlotIn(db, a.destination)) {
 		return nil, redis.ErrCrossSlot // the shard would notice only once there is an element
 	}
 	for from, to := 0, 0; from < len(a.keys); from = to {
