@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -147,7 +148,29 @@ func (d *Disk) Restore() error {
 	if err := d.Close(); err != nil {
 		return err
 	}
+	if err := d.awaitDetached(); err != nil {
+		return err
+	}
 	return d.mount()
+}
+
+// detachMax bounds how long a filesystem may stay in use after it was unmounted.
+const detachMax = 10 * time.Second
+
+// awaitDetached waits until no loop device has the image. A filesystem outlives its unmount while another mount
+// namespace has a copy of it, as each running ip -n or tc -n does. Mounting it then would bring back the failed one.
+func (d *Disk) awaitDetached() error {
+	for deadline := time.Now().Add(detachMax); ; time.Sleep(10 * time.Millisecond) {
+		devices, err := exec.Command("losetup", "--associated", d.image).Output()
+		switch {
+		case err != nil:
+			return fmt.Errorf("losetup --associated %s: %w", d.image, err)
+		case len(devices) == 0:
+			return nil
+		case time.Now().After(deadline):
+			return fmt.Errorf("%s is still in use %s after it was unmounted: %s", d.Dir, detachMax, devices)
+		}
+	}
 }
 
 // Close unmounts the filesystem.
