@@ -113,6 +113,9 @@ func newTestClusterWith(t *testing.T, nodes, voters, shards int, adjust func(*Co
 				t.Fatal(err)
 			}
 		}
+	}
+	// All nodes listen before any starts: a link whose first dial failed refuses requests until it has redialed.
+	for _, n := range c.nodes {
 		n.start()
 	}
 	t.Cleanup(func() {
@@ -314,16 +317,21 @@ func (c *testCluster) leader(id shard.ID, except ...shard.NodeID) *testNode {
 	return found
 }
 
-// follower returns a running voter that does not lead the shard.
+// follower waits for a running voter that has heard from the shard's leader. A majority elects, so not all have at once.
 func (c *testCluster) follower(id shard.ID) *testNode {
-	lead := c.leader(id)
-	for _, n := range c.nodes[:c.voters] {
-		if n != lead && n.host != nil {
-			return n
+	c.t.Helper()
+	var found *testNode
+	c.eventually(fmt.Sprintf("shard %d has a follower", id), func() bool {
+		lead := c.leader(id)
+		for _, n := range c.nodes[:c.voters] {
+			if n != lead && n.host != nil && n.group(id).Leader() == lead.id {
+				found = n
+				return true
+			}
 		}
-	}
-	c.t.Fatal("no follower")
-	return nil
+		return false
+	})
+	return found
 }
 
 func background() (context.Context, context.CancelFunc) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ostraka-db/ostraka/raftfsm/simnet"
 )
 
 // leaderAfter waits until others than the old node lead a shard, and says how long that took.
@@ -121,13 +123,12 @@ func TestWhoLacksEntriesDoesNotSucceed(t *testing.T) {
 				others = append(others, n)
 			}
 		}
-		// The first of the others is cut off from the leader alone, so that it misses writes, and hears of the end from the other.
-		c.isolate(others[0].id)
+		// The first of the others is cut off from the leader alone, and stays so: it must not catch up before the leader ends.
+		c.network.ChangeBoth(string(lead.id), string(others[0].id), func(l *simnet.Link) { l.Down = true })
 		time.Sleep(100 * time.Millisecond)
 		for range 20 {
 			lead.mustSet(1, "k", "v")
 		}
-		c.rejoin(others[0].id)
 		lead.server.Stop()
 		lead.stop()
 		leaderAfter(c, lead)
