@@ -32,9 +32,9 @@ func TestComposeFormsACluster(t *testing.T) {
 		}
 		containers[name] = e.withArgs(c, service.Command...)
 	}
-	stops := make(map[string]func())
+	nodes := make(map[string]*process)
 	for name, c := range containers {
-		stops[name] = e.start(c)
+		nodes[name] = e.start(c)
 	}
 	for name, c := range containers {
 		c.line = file.Services[name].Healthcheck.Test[1:] // after CMD
@@ -43,6 +43,6 @@ func TestComposeFormsACluster(t *testing.T) {
 
 	e.cli(containers["n1"]).awaitNodes(t, 3)
 	e.cli(containers["n1"]).writeKeys(t)
-	stops["n1"]()
+	nodes["n1"].stop()
 	e.cli(containers["n2"]).checkKeys(t)
 }

@@ -3,7 +3,6 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -217,49 +216,8 @@ func (e *engine) run(c container) (out string, err error) {
 }
 
 // start starts a container that runs until it is stopped.
-func (e *engine) start(c container) (stop func()) {
+func (e *engine) start(c container) *process {
 	return startProcess(e.t, c.net, e.command(context.Background(), c), func() error { return e.mountAll(c.mounts) })
-}
-
-// startProcess starts a server in a namespace, after prepare has run on the same thread. stop sends SIGTERM and expects
-// exit status 0. The end of the test calls it too.
-func startProcess(t *testing.T, n *netns, cmd *exec.Cmd, prepare func() error) (stop func()) {
-	var log bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &log, &log
-	started := make(chan struct{})
-	exited := n.enter(func() error {
-		if err := prepare(); err != nil {
-			return err
-		}
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		close(started)
-		return cmd.Wait()
-	})
-	select {
-	case <-started:
-	case err := <-exited:
-		t.Fatalf("%s: %v\n%s", cmd, err, &log)
-	}
-	stopped := false
-	stop = func() {
-		if stopped {
-			return
-		}
-		stopped = true
-		cmd.Process.Signal(syscall.SIGTERM)
-		defer time.AfterFunc(patience, func() { cmd.Process.Kill() }).Stop()
-		if err := <-exited; err != nil {
-			t.Errorf("%s: %v", cmd, err)
-		}
-	}
-	t.Cleanup(func() {
-		if stop(); t.Failed() {
-			t.Logf("%s\n%s", cmd, log.Bytes()[max(0, log.Len()-4000):])
-		}
-	})
-	return stop
 }
 
 func (e *engine) command(ctx context.Context, c container) *exec.Cmd {

@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -88,14 +89,22 @@ func TestChartScalesAndBacksUp(t *testing.T) {
 	ostraka.awaitNodes(t, 4)
 	ostraka.writeKeys(t)
 	ostraka.must(t, "auth", "enable")
-	// The last step finds the volume of a node that was removed.
-	for _, replicas := range []string{"5", "3", "4"} {
-		if restarted := k.apply(append(slices.Clone(secureWithBackups), "replicas="+replicas)...); restarted > 0 {
-			t.Errorf("scaling to %s restarted %d pods", replicas, restarted)
+	scale := func(replicas int) {
+		t.Helper()
+		if n := k.apply(append(slices.Clone(secureWithBackups), fmt.Sprint("replicas=", replicas))...); n > 0 {
+			t.Errorf("scaling to %d restarted %d pods", replicas, n)
 		}
-		ostraka.awaitNodes(t, len(k.stops))
+		ostraka.awaitNodes(t, replicas)
 		ostraka.checkKeys(t)
 	}
+	scale(5)
+	scale(3)
+	scale(4) // finds the volume of a node that was removed
+
+	k.pods[3].stop()
+	ostraka.must(t, "cluster", "remove-node", "db-ostraka-3", "--force")
+	scale(3)
+	scale(4) // finds that of a node that has not heard of its removal
 
 	job := k.current[backupJob].Spec.JobTemplate.Spec.Template
 	target := job.Spec.Containers[0].Args[2]

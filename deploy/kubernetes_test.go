@@ -146,8 +146,8 @@ type kubernetes struct {
 	nets    []*netns
 	jobsNet *netns
 	current manifests
-	// stops stop the running pods.
-	stops []func()
+	// pods are those of the StatefulSet, by ordinal.
+	pods []*process
 }
 
 const podsMax = 5
@@ -176,28 +176,28 @@ func (k *kubernetes) apply(values ...string) (restarted int) {
 	}
 	before, set := k.current[statefulSet], next[statefulSet]
 	k.current = next
-	for len(k.stops) > set.Spec.Replicas {
-		k.stops[len(k.stops)-1]()
-		k.stops = k.stops[:len(k.stops)-1]
+	for len(k.pods) > set.Spec.Replicas {
+		k.pods[len(k.pods)-1].stop()
+		k.pods = k.pods[:len(k.pods)-1]
 	}
 	if !reflect.DeepEqual(before.Spec.Template, set.Spec.Template) {
-		for i, stop := range slices.Backward(k.stops) {
-			stop()
-			k.stops[i] = k.startNode(i)
+		for i, pod := range slices.Backward(k.pods) {
+			pod.stop()
+			k.pods[i] = k.startNode(i)
 			k.awaitProbes(i)
 			restarted++
 		}
 	}
-	for i := len(k.stops); i < set.Spec.Replicas; i++ {
-		k.stops = append(k.stops, k.startNode(i))
+	for i := len(k.pods); i < set.Spec.Replicas; i++ {
+		k.pods = append(k.pods, k.startNode(i))
 	}
-	for i := range k.stops {
+	for i := range k.pods {
 		k.awaitProbes(i)
 	}
 	return restarted
 }
 
-func (k *kubernetes) startNode(ordinal int) (stop func()) {
+func (k *kubernetes) startNode(ordinal int) *process {
 	set := k.current[statefulSet]
 	name, template := fmt.Sprint(set.Metadata.Name, "-", ordinal), set.Spec.Template
 	template.Spec.Volumes = slices.Clone(template.Spec.Volumes)
@@ -209,6 +209,7 @@ func (k *kubernetes) startNode(ordinal int) (stop func()) {
 	return k.start(k.initPod(name, k.nets[ordinal], template))
 }
 
+// awaitProbes waits until a pod is live and ready. Like the kubelet it restarts the node, but only one that asks for it.
 func (k *kubernetes) awaitProbes(ordinal int) {
 	k.t.Helper()
 	spec := k.current[statefulSet].Spec.Template.Spec.Containers[0]
@@ -219,7 +220,12 @@ func (k *kubernetes) awaitProbes(ordinal int) {
 	for _, probe := range []probeSpec{spec.Liveness, spec.Readiness} {
 		get := probe.HTTPGet
 		url := fmt.Sprintf("%s://%s:%d%s", get.Scheme, k.nets[ordinal].ip, ports[get.Port], get.Path)
-		eventually(k.t, fmt.Sprint("pod ", ordinal), func() error { return k.probe(url) })
+		eventually(k.t, fmt.Sprint("pod ", ordinal), func() error {
+			if k.pods[ordinal].askedForRestart() {
+				k.pods[ordinal] = k.startNode(ordinal)
+			}
+			return k.probe(url)
+		})
 	}
 }
 

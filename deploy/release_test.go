@@ -47,7 +47,7 @@ func (i installation) run(args ...string) (out string, err error) {
 	return out, err
 }
 
-func (i installation) start(t *testing.T, env []string, args ...string) (stop func()) {
+func (i installation) start(t *testing.T, env []string, args ...string) *process {
 	cmd := i.command(args...)
 	cmd.Env = append(cmd.Env, env...)
 	return startProcess(t, i.net, cmd, func() error { return nil })
@@ -75,10 +75,10 @@ func TestArchiveRunsACluster(t *testing.T) {
 	ostraka := cli(installed.run)
 	ostraka.checkVersion(t)
 
-	stop := installed.start(t, nil, "dev", "--data-dir", "data")
+	server := installed.start(t, nil, "dev", "--data-dir", "data")
 	ostraka.awaitNodes(t, 3)
 	ostraka.writeKeys(t)
-	stop()
+	server.stop()
 	installed.start(t, nil, "dev", "--data-dir", "data")
 	ostraka.checkKeys(t)
 }
@@ -119,13 +119,13 @@ func TestDebRunsAsItsUnitSays(t *testing.T) {
 			}
 		}
 	}
-	stop := installed.start(t, []string{"NOTIFY_SOCKET=" + socket.Name, "OSTRAKA_DATA_DIR=data"}, line[1:]...)
+	server := installed.start(t, []string{"NOTIFY_SOCKET=" + socket.Name, "OSTRAKA_DATA_DIR=data"}, line[1:]...)
 	awaitNotification("READY=1\nSTATUS=not ready: ") // a blank node must not make systemd time out
 	ostraka.must(t, "cluster", "bootstrap", "--nodes", "n1=127.0.0.1:7400")
 	awaitNotification("READY=1\nSTATUS=ready")
 	ostraka.writeKeys(t)
 	ostraka.checkKeys(t)
-	stop()
+	server.stop()
 	awaitNotification("STOPPING=1")
 }
 
@@ -168,10 +168,10 @@ func TestImageRunsANode(t *testing.T) {
 	}
 
 	node = e.withArgs(node, e.image.Config.Cmd...)
-	stop := e.start(node)
+	server := e.start(node)
 	eventually(t, "ready", func() error { return e.probe("http://" + node.net.ip + ":7401/readyz") })
 	ostraka.writeKeys(t)
-	stop()
+	server.stop()
 	e.start(node)
 	ostraka.checkKeys(t)
 }
