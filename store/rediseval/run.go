@@ -41,6 +41,8 @@ type Request struct {
 	Offset store.Time
 	// Memory is what the leader knew of the shard's memory. It decides what scripts may write.
 	Memory store.MemoryState
+	// Capacity is store.Op.Capacity.
+	Capacity int64
 	// StopIfExpiring ends a query as soon as it is Expiring, for a caller that would discard its replies anyway.
 	StopIfExpiring bool
 	// Locks says what the program does at a locked slot.
@@ -120,6 +122,7 @@ type program struct {
 	offset, shardTime            store.Time
 	trimStep                     int64
 	memory                       store.MemoryState
+	capacity                     int64 // see Request
 	// query means that the program is not from the log. readOnly is set for a read-only script too.
 	query, readOnly          bool
 	expiring, stopIfExpiring bool
@@ -134,10 +137,11 @@ type program struct {
 
 // transaction is the part of a run that starts anew with each transaction.
 type transaction struct {
-	tx   *store.Tx
-	db   int
-	work int64
-	rand *rand.Rand
+	tx *store.Tx
+	db int
+	// work may reach workMax.
+	work, workMax int64
+	rand          *rand.Rand
 	// spansSlots means that it depends on keys of several slots being in one shard.
 	spansSlots bool
 	// joined means that it holds several commands which need not be atomic.
@@ -157,7 +161,7 @@ var runs = sync.Pool{New: func() any { return new(run) }}
 func newRun(s *store.Store, q *Request) *run {
 	r := runs.Get().(*run)
 	r.program = program{store: s, slot: q.Slot, level: s.Level(), offset: q.Offset, memory: q.Memory, out: &r.writer}
-	r.writer.Buf = r.writer.Buf[:0]
+	r.writer.Buf, r.capacity = r.writer.Buf[:0], q.Capacity
 	r.valueBytesMax = min(cmp.Or(q.ValueBytesMax, s.Limits().ValueBytesMax), s.Limits().ValueBytesMax)
 	r.replyBytesMax = min(cmp.Or(q.ReplyBytesMax, ReplyBytesMax), ReplyBytesMax)
 	return r
@@ -296,6 +300,7 @@ func (r *run) exec(p *redis.Program) {
 
 // transact runs body in a transaction. It returns the reason if that was aborted.
 func (r *run) transact(body func()) error {
+	r.workMax = workMax
 	switch {
 	case r.view != nil:
 		r.tx = r.view.BeginRead()
@@ -381,7 +386,7 @@ func (unservedError) Error() string { return string(redis.ErrNotServed) }
 
 // spend counts work, and aborts the transaction at the limit.
 func (r *run) spend(bytes int) {
-	if r.work += int64(bytes); r.work > workMax {
+	if r.work += int64(bytes); r.work > r.workMax {
 		r.abortAtWorkMax()
 	}
 }
