@@ -76,6 +76,8 @@ type Full struct {
 	Used  int64             `msgpack:"u"`
 	Limit int64             `msgpack:"l"`
 	State store.MemoryState `msgpack:"s"`
+	// Evicting means that eviction is making room, so that growth should wait.
+	Evicting bool `msgpack:"e,omitempty"`
 }
 
 func (f *Full) Error() string { return fmt.Sprintf("node %s is over its memory limit", f.Node) }
