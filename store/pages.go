@@ -109,15 +109,19 @@ func (s *Store) buryOrphans() {
 		if first == 0 || !bytes.HasPrefix(s.items.Key(first), key) || len(s.items.Key(first)) == len(key) {
 			continue
 		}
-		tombstone := record{key: key, slot: o.slot, version: s.version + 1, typed: true,
-			expiry: expiry{expiresAt: max(s.time, 1)}}
-		item := s.compose(new(record), &tombstone, nil)
-		if s.history != nil {
-			s.noteWrite(&tombstone, nil, LastIndex, false)
-		}
-		s.write(s.tables.of(o.slot), s.index.Hash(key), new(record), &tombstone, item)
+		s.putExpired(o.slot, key)
 	}
 	s.orphans = nil
+}
+
+// putExpired adds a typed item that has expired already, at a version of its own.
+func (s *Store) putExpired(slot uint16, key []byte) {
+	r := record{key: key, slot: slot, version: s.version + 1, typed: true, expiry: expiry{expiresAt: max(s.time, 1)}}
+	item := s.compose(new(record), &r, nil)
+	if s.history != nil {
+		s.noteWrite(&r, nil, LastIndex, false)
+	}
+	s.write(s.tables.of(slot), s.index.Hash(key), new(record), &r, item)
 }
 
 // withPages returns the items that are due with each tombstone's pages before it, up to limit. A tombstone is left out

@@ -54,6 +54,8 @@ type Tx struct {
 	notes []Change
 	// orphans are the collections that were given pages.
 	orphans []orphan
+	// copies has those of them whose pages are copied at the commit, by ID.
+	copies map[[PagesIDBytes]byte]*pageCopy
 	// What the store is going to hold more, and what the transaction holds.
 	moreKeys, moreBytes int64
 	moreCounts          map[uint16]KeyCounts
@@ -96,7 +98,7 @@ func (tx *Tx) Rollback() {
 		}
 	}
 	tx.store, tx.orphans, tx.buffer, tx.moreKeys, tx.moreBytes, tx.heldBytes = nil, nil, tx.buffer[:0], 0, 0, 0
-	tx.passed, tx.view = 0, nil
+	tx.passed, tx.view, tx.copies = 0, nil, nil
 	transactions.Put(tx)
 }
 
@@ -171,6 +173,9 @@ func (tx *Tx) Get(slot uint16, key []byte) (e Entry, ok bool) {
 	}
 	var r record
 	if s.lookUpLocked(t, hash, key, &r) != Present {
+		if value, ok := tx.original(key); ok {
+			return Entry{Value: value, Slot: slot, Version: tx.Version()}, true
+		}
 		return Entry{}, false
 	}
 	return tx.entry(&r), true
@@ -194,6 +199,9 @@ func (tx *Tx) at(slot uint16, key []byte) *txKey {
 	k := tx.addKey(hash)
 	k.load(s, slot, append(tx.Alloc(len(key))[:0], key...))
 	tx.heldBytes += txItemBytes + len(key)
+	if value, ok := tx.original(key); ok {
+		tx.becomeClone(k, value)
+	}
 	return k
 }
 
@@ -338,6 +346,7 @@ func (tx *Tx) write(byTx bool) {
 		s.orphans = slices.DeleteFunc(s.orphans, adoptedBy(changed))
 		s.buryOrphans()
 	}
+	tx.triggerSweeps(changed)
 }
 
 // gatherEnded puts into the store's due list what is attached to expired keys that the transaction has written anew.

@@ -177,7 +177,11 @@ func (r *entryReader) opRest(op *store.Op) {
 	op.Delta = r.Int()
 	op.TTL = r.Int()
 	if op.Kind == store.OpRun {
-		op.Memory = store.MemoryState(r.UintMax(uint64(store.MemoryExhausted)))
+		both := r.UintMax(uint64(store.BytesMax)<<memoryStateBits | uint64(store.MemoryExhausted))
+		op.Capacity, op.Memory = int64(both>>memoryStateBits), store.MemoryState(both%(1<<memoryStateBits))
+		if op.Memory > store.MemoryExhausted {
+			r.Fail(fmt.Errorf("unknown memory state %d", op.Memory))
+		}
 	} else {
 		op.IfVersion = store.Version(r.Uint())
 	}

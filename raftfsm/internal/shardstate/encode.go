@@ -227,6 +227,9 @@ func appendOp(b []byte, op *store.Op, session *Session) []byte {
 	return appendOpRest(b, op)
 }
 
+// memoryStateBits is the width of a run's store.MemoryState, below its capacity.
+const memoryStateBits = 2
+
 // appendOpRest appends what both formats end with.
 func appendOpRest(b []byte, op *store.Op) []byte {
 	b = codec.AppendBytes(b, op.Key)
@@ -246,7 +249,7 @@ func appendOpRest(b []byte, op *store.Op) []byte {
 	b = codec.AppendInt(b, op.Delta)
 	b = codec.AppendInt(b, op.TTL)
 	if op.Kind == store.OpRun {
-		b = codec.AppendUint(b, uint64(op.Memory))
+		b = codec.AppendUint(b, uint64(min(max(op.Capacity, 0), store.BytesMax))<<memoryStateBits|uint64(op.Memory))
 	} else {
 		b = codec.AppendUint(b, uint64(op.IfVersion))
 	}
