@@ -57,7 +57,7 @@ func (g *Group) SlotsState() SlotsState {
 	return m.Move().Slots
 }
 
-// dropKeys is how many keys one entry frees, unless a single slot has more. Writes wait behind it.
+// dropKeys is about how many keys one entry frees. Writes wait behind it.
 const dropKeys = 2048
 
 // moves is the scheduler's job. It starts a goroutine for each shard led here that has work to do; close joins them.

@@ -145,7 +145,7 @@ func (b *Builder) Finish(version Version, time Time) (*Store, error) {
 	return s, nil
 }
 
-// buildOrder puts all items into the order of keys, which is empty.
+// buildOrder puts all items into the order of keys and the hash order, which are empty.
 func (s *Store) buildOrder() {
 	refs, unmap := arena.Numbers[arena.Ref](int(s.stats.Keys))
 	defer unmap()
@@ -153,6 +153,7 @@ func (s *Store) buildOrder() {
 	held := s.owned.union(&s.hidden)
 	for _, slot := range held.list() {
 		s.eachRef(s.tables.of(slot), func(ref arena.Ref) { refs = append(refs, ref) })
+		s.indexIfCrowdedLocked(s.tables.of(slot))
 	}
 	sortAllByKey(refs, s.items.cells.Reader())
 	must(s.byKey.Build(refs))

@@ -14,11 +14,13 @@ const movesMax = 16
 
 // compactLocked does one slice, and reports whether more may be left to do.
 func (s *Store) compactLocked() (more bool) {
-	if !s.items.cells.Fragmented() && !s.index.Fragmented() && !s.byKey.Fragmented() && !s.deadlines.Fragmented() {
+	if !s.items.cells.Fragmented() && !s.index.Fragmented() && !s.byKey.Fragmented() && !s.deadlines.Fragmented() &&
+		!s.byHash.Fragmented() {
 		return false // after most writes
 	}
 	for moves := s.movesLocked(); moves > 0; moves-- {
-		if !s.moveItemLocked() && !s.index.Compact(owners{s}) && !s.byKey.Compact() && !s.deadlines.Compact() {
+		if !s.moveItemLocked() && !s.index.Compact(owners{s}) && !s.byKey.Compact() && !s.deadlines.Compact() &&
+			!s.byHash.Compact() {
 			return false
 		}
 	}
@@ -115,7 +117,7 @@ func (s *Store) MemoryStats() MemoryStats {
 		Copies: s.rangesKept + s.viewsKept + s.viewsCopied}
 	u := s.items.cells.Usage()
 	m.Items, m.Reserved = u.Used, u.Resident
-	for _, u := range []arena.Usage{s.index.Usage(), s.byKey.Usage(), s.deadlines.Usage()} {
+	for _, u := range []arena.Usage{s.index.Usage(), s.byKey.Usage(), s.byHash.Usage(), s.deadlines.Usage()} {
 		m.Index += u.Used
 		m.Reserved += u.Resident
 	}

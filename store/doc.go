@@ -74,7 +74,8 @@
 //	Store
 //	 ├ table per slot ──► internal/hashindex ──┐ blocks of references by hash
 //	 ├ byKey, deadlines ► internal/order ──────┤ nodes of references in order   ──► items: header, key, value in a cell,
-//	 └ View.kept                               ┘                                    in internal/arena; large values beside
+//	 ├ byHash ──────────► internal/order ──────┤ the same, for crowded slots        in internal/arena; large values beside
+//	 └ View.kept                               ┘
 //
 // An item lies in one place, outside of the Go heap, and everything else holds its 32-bit reference; so a key of 16 bytes and
 // a value of 128 take 172 bytes, and the garbage collector walks nothing. An item moves when it is given a value of another

@@ -14,7 +14,8 @@ func NewTiny(limits Limits, first, last uint32) *Store {
 
 // CheckInvariants verifies all structures of a store against each other. Nobody else uses the store meanwhile.
 func (s *Store) CheckInvariants() error {
-	for _, err := range []error{s.items.cells.Check(), s.index.CheckBlocks(), s.byKey.Check(), s.deadlines.Check()} {
+	for _, err := range []error{s.items.cells.Check(), s.index.CheckBlocks(), s.byKey.Check(), s.deadlines.Check(),
+		s.byHash.Check()} {
 		if err != nil {
 			return err
 		}
@@ -38,7 +39,7 @@ func (s *Store) CheckInvariants() error {
 		}
 		return r, nil
 	}
-	tables, leased := 0, 0
+	tables, leased, hashed := 0, 0, int64(0)
 	for _, page := range s.tables {
 		if page == nil {
 			continue
@@ -47,8 +48,14 @@ func (s *Store) CheckInvariants() error {
 			if t.tableState != nil {
 				tables++
 				leased += t.attached
+				if t.inByHash || t.counts.Crowded() {
+					hashed += t.counts.Ordinary + t.counts.InDatabase
+				}
 			}
 		}
+	}
+	if int64(s.byHash.Count()) != hashed {
+		return fmt.Errorf("%d keys in the hash order, want %d", s.byHash.Count(), hashed)
 	}
 	held := s.owned.union(&s.hidden)
 	owned := held.list()
@@ -118,6 +125,9 @@ func (s *Store) checkTable(slot uint16, t *table, use func(arena.Ref) (record, e
 			}
 			if s.byKey.Find(bytes.Clone(r.key)) != ref {
 				fail(&r, "not in order")
+			}
+			if t.indexesByHash(r.key) && s.byHash.Find(r.hashOrderKey()) != ref {
+				fail(&r, "not in the hash order")
 			}
 			if r.expiresAt != 0 {
 				if s.deadlines.Find(bytes.Clone(s.items.dueKey(ref))) != ref {

@@ -54,6 +54,26 @@ func (f *Fetcher) Slot(slot uint16, bytesMax int) {
 	}
 }
 
+// Window passes the next keys of a slot and database in the hash order, until Bytes has reached bytesMax.
+// It returns the hash to go on from.
+func (f *Fetcher) Window(from Cursor, bytesMax int) (end uint64) {
+	s := f.store
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if !s.owned.has(from.Slot) {
+		return CursorHashes
+	}
+	w := s.windowLocked(from, ScanSliceKeys)
+	for i, k := range w.keys {
+		if i > 0 && f.Bytes >= bytesMax && k.hash != w.keys[i-1].hash {
+			return k.hash
+		}
+		r := s.items.record(k.ref)
+		f.passLocked(&r)
+	}
+	return w.end
+}
+
 // Range passes the keys in [from, to) until Bytes has reached bytesMax. An empty to means no end. It returns where the
 // range goes on, or nil.
 func (f *Fetcher) Range(from, to []byte, bytesMax int) (next []byte) {

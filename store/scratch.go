@@ -19,6 +19,8 @@ type Scratch struct {
 	loaded map[string]struct{}
 	// counts are those of the loaded items, as they came.
 	counts map[uint16]KeyCounts
+	// window is the part of the hash order that was loaded last, without its keys.
+	window hashWindow
 }
 
 // ScratchVersion is below the versions of a Scratch store's own writes, and above those of all shards.
@@ -31,8 +33,10 @@ type Source interface {
 	Key(slot uint16, key []byte) []Item
 	// Range returns the keys of [from, next) in any order. next is nil if that is all of [from, to).
 	Range(from, to []byte) (keys []Place, next []byte)
-	// Slot returns the users' keys of a slot.
+	// Slot returns the users' keys of a slot that is not crowded.
 	Slot(slot uint16) []Place
+	// Window returns the keys of a slot and database with a hash in [from.Hash, end), which is not empty.
+	Window(from Cursor) (keys []Place, end uint64)
 	// Counts returns how many items a slot has.
 	Counts(slot uint16) KeyCounts
 	// Effect gets the effects of each commit, in order. They are valid only during the call.
@@ -64,7 +68,7 @@ func (c *Scratch) Reset(source Source, now Time, level uint32) {
 	}
 	clear(c.loaded)
 	clear(c.counts)
-	c.source, c.time, c.version, c.orphans = source, now, ScratchVersion, nil
+	c.source, c.time, c.version, c.orphans, c.window = source, now, ScratchVersion, nil, hashWindow{}
 	c.RaiseLevel(level)
 }
 
@@ -108,6 +112,23 @@ func (c *Scratch) ascend(tx *Tx, from, to []byte, fn func(key []byte, e Entry) b
 		from = next
 	}
 	return true
+}
+
+// loadWindow loads the keys that follow a cursor, and returns the hash below which all are loaded.
+func (c *Scratch) loadWindow(from Cursor) (end uint64) {
+	crowded := c.source.Counts(from.Slot).Crowded() // first, so that the source learns of each use of the slot
+	if from.within(c.window.from, c.window.end) {
+		return c.window.end
+	}
+	var keys []Place
+	if crowded {
+		keys, end = c.source.Window(from)
+	} else {
+		keys, from.Hash, end = c.source.Slot(from.Slot), 0, CursorHashes
+	}
+	c.loadAll(keys)
+	c.window = hashWindow{from: from, end: end}
+	return end
 }
 
 // unloaded counts the items of a slot that only the source has.

@@ -134,6 +134,22 @@ func (s *Store) Shed(prefix []byte, limit int) int {
 	return len(refs)
 }
 
+// ShedOrdinary is Shed for the keys of database 0 in a hidden slot, which need have no common prefix. It removes the
+// first in the hash order, about limit.
+func (s *Store) ShedOrdinary(slot uint16, limit int) int {
+	var refs []arena.Ref
+	for at := (Cursor{Slot: slot}); s.hidden.has(slot) && at.Hash < CursorHashes && len(refs) < limit; {
+		w := s.windowLocked(at, limit-len(refs))
+		for _, k := range w.keys {
+			refs = append(refs, k.ref)
+		}
+		at.Hash = w.end
+	}
+	s.removeHidden(refs)
+	s.compactAfter(len(refs))
+	return len(refs)
+}
+
 // removeHidden takes items of hidden slots out, and lets readers in between slices.
 func (s *Store) removeHidden(refs []arena.Ref) {
 	for some := range slices.Chunk(refs, disownSlice) {

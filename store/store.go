@@ -35,6 +35,7 @@ type Store struct {
 	items     *items
 	index     *hashindex.Index // of the tables' items, by slot and hash of the key
 	byKey     *order.Tree      // of all items
+	byHash    *order.Tree      // of the users' keys in crowded slots; see hashorder.go
 	deadlines *order.Tree      // of the items that expire, by slot, expiry time and key
 
 	// schedule holds (table.nextExpiry, slot) of every owned slot that has one.
@@ -102,6 +103,7 @@ func newStore(limits Limits, config arena.Config) *Store {
 		items:     held,
 		index:     hashindex.New(held),
 		byKey:     order.New(held),
+		byHash:    order.New(hashOrderKeys{held}),
 		deadlines: order.New(dueKeys{held}),
 		schedule:  btree.NewBTreeGOptions(slotDeadlineLess, btree.Options{NoLocks: true, Degree: 8}),
 	}

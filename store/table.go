@@ -16,6 +16,8 @@ type tableState struct {
 	lockedAt   Time  // valid while the slot is locked
 	attached   int   // keys that have a lease
 	counts     KeyCounts
+	// inByHash is set from when the slot is crowded until it is empty. Only Crowded is alike on all replicas.
+	inByHash bool
 	// removed is the highest version of an item that this replica has removed. See Stamp.
 	removed Version
 	use     slotUse

@@ -14,6 +14,8 @@ type txKeys struct {
 	keys []*txKey
 	// byHash is empty while there are few keys. Keys of one hash are chained by txKey.sameHash.
 	byHash map[uint64]*txKey
+	// added is nil until Walk needs it.
+	added *addedKeys
 }
 
 // written returns a key that the transaction has written, or nil.
@@ -77,6 +79,6 @@ func (t *txKeys) resetKeys() {
 	for _, k := range t.keys {
 		*k = txKey{}
 	}
-	t.keys = t.keys[:0]
+	t.keys, t.added = t.keys[:0], nil
 	clear(t.byHash)
 }

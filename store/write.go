@@ -94,6 +94,7 @@ func (s *Store) putLocked(t *table, hash uint64, held, next *record, item []byte
 		must(s.byKey.Insert(next.key, next.ref))
 		s.addDeadlineLocked(t, next)
 		t.counts.add(next.key, 1)
+		s.addByHashLocked(t, next)
 		return
 	}
 	cell := s.items.cells.Bytes(held.ref)
@@ -135,6 +136,9 @@ func (s *Store) setAsideLocked(held *record, cell []byte) bool {
 func (s *Store) repointLocked(t *table, hash uint64, held, next *record) {
 	s.index.Replace(&t.keys, hash, held.key, next.ref)
 	s.byKey.Replace(held.key, held.ref, next.ref)
+	if t.indexesByHash(held.key) {
+		s.byHash.Replace(held.hashOrderKey(), held.ref, next.ref)
+	}
 	switch {
 	case next.expiresAt != held.expiresAt:
 		s.removeDeadlineLocked(t, held)
@@ -163,6 +167,7 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 	s.largest.withdraw(r)
 	s.index.Remove(&t.keys, hash, r.key)
 	s.byKey.Remove(r.key, r.ref)
+	s.removeByHashLocked(t, r)
 	s.removeDeadlineLocked(t, r)
 	s.supersedeLocked(r)
 	if arena.Invariants {

@@ -25,6 +25,10 @@ const (
 	visitWork = 32
 	// flushStepKeys is how many keys FLUSHSTEP deletes.
 	flushStepKeys = 4096
+	// flushKeyBytes of a key and its value count as one more key, since they are read for the checksum.
+	flushKeyBytes = 2048
+	// walkKeys is how many keys are taken from the store at a time.
+	walkKeys = 4096
 )
 
 // slotsOf returns the slots in which a database has keys.
@@ -72,15 +76,22 @@ func (c *call) visible(name []byte, e store.Entry) bool {
 	return c.rights.Allows(name, false)
 }
 
-// eachInSlot calls fn for the selected database's keys in a slot, in an order that must not show in a result.
-func (c *call) eachInSlot(slot shard.Slot, fn func(name []byte, e store.Entry)) {
-	c.tx.Each(uint16(slot), func(stored []byte, e store.Entry) {
-		if db, name, ok := shard.SplitStoredKey(stored); ok && db == c.db && c.visible(name, e) {
-			c.surcharge(2 * len(name)) // callers hash it
-			fn(name, e)
-		}
-	})
-	c.spendPassed()
+// walkSlot calls fn for the selected database's keys in a slot, from a position on in the store's hash order, until it
+// has looked at count. It returns how many it has looked at, and the position to go on from.
+func (c *call) walkSlot(slot shard.Slot, from uint64, count int64,
+	fn func(name []byte, e store.Entry)) (looked int64, next uint64) {
+	at := store.Cursor{Slot: uint16(slot), Database: uint8(c.db), Hash: from}
+	for at.Hash < slotPositions && looked < count {
+		n, next := c.tx.Walk(at, int(min(count-looked, walkKeys)), func(stored []byte, e store.Entry) {
+			if _, name, ok := shard.SplitStoredKey(stored); ok && c.visible(name, e) {
+				fn(name, e)
+			}
+		})
+		looked, at.Hash = looked+int64(n), next
+		c.surcharge(pageSurcharge)
+		c.spendPassed()
+	}
+	return looked, at.Hash
 }
 
 // ascendNames calls fn for a database's keys from a name on, in order, until it returns false. It reports whether it
@@ -148,7 +159,7 @@ func randomkey(c *call) error {
 	}
 	salt := c.random().Uint64()
 	for range to - from { // the slot's keys may all have expired
-		if name, ok := c.lowestIn(slot, salt); ok {
+		if name, ok := c.drawIn(slot, salt); ok {
 			c.out.Bulk(name)
 			return nil
 		}
@@ -160,19 +171,28 @@ func randomkey(c *call) error {
 	return nil
 }
 
-// lowestIn returns the key of a slot with the lowest salted hash.
-func (c *call) lowestIn(slot shard.Slot, salt uint64) (lowest []byte, found bool) {
-	if c.keysIn(slot) == 0 {
+// drawIn returns one of the first few keys of a slot after a random position. The very first would favour the keys that
+// follow a wide gap.
+func (c *call) drawIn(slot shard.Slot, random uint64) (name []byte, found bool) {
+	const candidates = 16
+	if c.level < hashOrderLevel {
+		return c.lowestIn(slot, random)
+	}
+	size, from := c.keysIn(slot), random%slotPositions
+	var names [][]byte
+	wanted := int(min(size, candidates))
+	for ends := 0; ends < 2 && len(names) < wanted; { // after two ends, it has seen the whole slot
+		_, from = c.walkSlot(slot, from, candidates, func(name []byte, _ store.Entry) { names = append(names, name) })
+		if from == slotPositions {
+			from, ends = 0, ends+1
+		} else if len(names) > 0 {
+			break
+		}
+	}
+	if len(names) == 0 {
 		return nil, false
 	}
-	var lowestHash uint64
-	c.eachInSlot(slot, func(name []byte, _ store.Entry) {
-		hash := nameHash(name, salt)
-		if !found || hash < lowestHash || hash == lowestHash && bytes.Compare(name, lowest) < 0 {
-			lowest, lowestHash, found = name, hash, true
-		}
-	})
-	return lowest, found
+	return names[c.random().IntN(min(len(names), wanted))], true
 }
 
 // flushedDatabases returns the databases [from, to) that a flush is about.
@@ -188,7 +208,11 @@ func flush(c *call) error {
 	if len(c.args) > 2 || len(c.args) == 2 && !is(c.args[1], "sync") && !is(c.args[1], "async") {
 		return errSyntax
 	}
-	for db, end := c.flushedDatabases(is(c.args[0], "flushall")); db < end; db++ {
+	first, end := c.flushedDatabases(is(c.args[0], "flushall"))
+	if c.level >= hashOrderLevel {
+		c.checkFlushSize(first, end)
+	}
+	for db := first; db < end; db++ {
 		from, to := slotsOf(db)
 		c.spend(int(to-from) * visitWork)
 		for slot := from; slot < to; slot++ {
@@ -203,6 +227,20 @@ func flush(c *call) error {
 	return nil
 }
 
+const errFlushTooLarge = resp.Error("ERR too many keys to flush in a transaction or script, and nothing was written: " +
+	"send FLUSHDB or FLUSHALL by itself")
+
+// checkFlushSize aborts the transaction if the databases [first, end) have more keys than it can delete.
+func (c *call) checkFlushSize(first, end int) {
+	selected, size := c.db, int64(0)
+	for c.db = first; c.db < end; c.db++ {
+		size += c.databaseSize()
+	}
+	if c.db = selected; size > keysMax {
+		c.abort(errFlushTooLarge)
+	}
+}
+
 // flushstep's cursor is empty at first, and then the database, in one byte, and the name of the next key.
 func flushstep(c *call) error {
 	all := is(c.args[1], "all")
@@ -215,10 +253,13 @@ func flushstep(c *call) error {
 		db, from = max(db, int(cursor[0])), cursor[1:]
 	}
 	for deleted := 0; db < end; db, from = db+1, nil {
-		if !c.ascendNames(db, from, func(name []byte, _ store.Entry) bool {
+		if !c.ascendNames(db, from, func(name []byte, e store.Entry) bool {
 			if deleted++; deleted > flushStepKeys {
 				c.out.Bulk(append([]byte{byte(db)}, name...))
 				return false
+			}
+			if c.level >= hashOrderLevel {
+				deleted += (len(name) + len(e.Value)) / flushKeyBytes
 			}
 			c.load(db, name).delete()
 			return true
@@ -257,7 +298,14 @@ func getKeysInSlot(c *call) error {
 	}
 	c.needSlot(shard.Slot(slot))
 	var names [][]byte
-	c.eachInSlot(shard.Slot(slot), func(name []byte, _ store.Entry) { names = append(names, name) })
+	add := func(name []byte, _ store.Entry) { names = append(names, name) }
+	if c.level < hashOrderLevel {
+		c.eachInSlot(shard.Slot(slot), add)
+	} else {
+		for from := uint64(0); from < slotPositions && int64(len(names)) < count; {
+			_, from = c.walkSlot(shard.Slot(slot), from, count, add)
+		}
+	}
 	c.spend(len(names) * keyWork)
 	slices.SortFunc(names, bytes.Compare)
 	c.replyBulks(names[:min(count, int64(len(names)))])

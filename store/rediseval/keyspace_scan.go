@@ -11,27 +11,19 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// SCAN goes through the keys by slot and, within a slot, by a fixed hash of the name. Its cursor is such a position,
-// and so stays valid through failovers and slot moves. No index has that order: a call reads all of a slot, and keeps
-// the keys within a window of hashes.
+// SCAN goes through the keys in the store's hash order: by slot and, within a slot, by a fixed hash of the name. Its
+// cursor is such a position, and so stays valid through failovers and slot moves.
 
 func init() { register(handlers{"scan": scan}) }
 
 const (
-	slotPositions = 1 << redis.CursorHashBits
-	// slotScansMax is about how many calls a slot takes at most. It keeps a scan of a huge slot linear.
-	slotScansMax = 64
+	slotPositions = store.CursorHashes
+	// scanCountMax bounds the COUNT of a SCAN outside of transactions and scripts, since writes wait for it.
+	scanCountMax = 1 << 14
 )
 
-// nameHash is FNV-1a, with a finalizer that mixes its high bits. Clients hold cursors made with it.
-func nameHash(name []byte, salt uint64) uint64 {
-	h := 0xcbf29ce484222325 ^ salt
-	for _, b := range name {
-		h = (h ^ uint64(b)) * 0x100000001b3
-	}
-	h = (h ^ h>>33) * 0xff51afd7ed558ccd
-	return (h ^ h>>33) * 0xc4ceb9fe1a85ec53
-}
+// Commands are routed by the same layout of a cursor.
+var _ = [1]struct{}{}[slotPositions-1<<redis.CursorHashBits]
 
 type keyScan struct {
 	pattern, typ []byte // nil: any
@@ -47,6 +39,9 @@ func scan(c *call) error {
 	s, err := parseKeyScan(c.args[2:])
 	if err != nil {
 		return err
+	}
+	if c.level >= hashOrderLevel && !c.atomic && c == &c.first {
+		s.count = min(s.count, scanCountMax)
 	}
 	from, to := slotsOf(c.db)
 	end := uint64(to) * slotPositions
@@ -97,23 +92,21 @@ func parseKeyScan(args [][]byte) (s keyScan, err error) {
 // visit collects keys of a slot that has size keys, from a position on. It returns how many positions it has covered.
 func (s *keyScan) visit(c *call, slot shard.Slot, size int64, from uint64) (window uint64) {
 	c.spend(visitWork)
-	if window = slotPositions - from; size == 0 {
-		return window
+	if size == 0 {
+		return slotPositions - from
 	}
-	if s.count < size {
-		window = min(window, max(slotPositions/uint64(size)*uint64(s.count), slotPositions/slotScansMax))
-		s.count = 0
-	} else {
-		s.count -= size
-	}
-	c.eachInSlot(slot, func(name []byte, e store.Entry) {
-		position := nameHash(name, 0) >> (64 - redis.CursorHashBits)
-		if position-from < window && s.wants(c, name, e) {
+	add := func(name []byte, e store.Entry) {
+		if s.wants(c, name, e) {
 			c.spend(keyWork)
 			s.names = append(s.names, name)
 		}
-	})
-	return window
+	}
+	if c.level < hashOrderLevel {
+		return s.visitWhole(c, slot, size, from, add)
+	}
+	looked, next := c.walkSlot(slot, from, s.count, add)
+	s.count -= looked
+	return next - from
 }
 
 func (s *keyScan) wants(c *call, name []byte, e store.Entry) bool {

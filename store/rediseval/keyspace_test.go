@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ostraka-db/ostraka/proto/rdb/rdbtest"
@@ -46,29 +47,125 @@ func (s *testShard) fill(format string, n int) (names []string) {
 	return names
 }
 
+// keyLayouts are the ways in which keys spread over slots.
+var keyLayouts = []struct {
+	db     int
+	format string
+}{{0, "k%d"}, {0, "{one slot}%d"}, {3, "k%d"}}
+
 func TestScanReturnsEachKeyOnce(t *testing.T) {
-	for _, c := range []struct {
-		db       int
-		format   string
-		callsMax int
-	}{{0, "k%d", 300}, {0, "{one slot}%d", slotScansMax + 1}, {3, "k%d", slotScansMax + 1}} {
+	for _, c := range keyLayouts {
 		s := newTestShard(t)
 		s.db = 4
 		s.fill("other%d", 10)
 		s.db = c.db
 		want := s.fill(c.format, 2000)
 		var got []string
-		calls := 0
-		for cursor := "0"; calls == 0 || cursor != "0"; calls++ {
-			reply := s.do("scan", cursor, "match", "[k{o]*")
+		for cursor, calls := "0", 0; calls == 0 || cursor != "0"; calls++ {
+			reply := s.do("scan", cursor, "match", "*[0-9]")
 			cursor, got = string(reply.Elements[0].Bytes), append(got, bulks(reply.Elements[1])...)
-			s.do("set", fmt.Sprint("added", calls), "v")
-			s.do("del", fmt.Sprint("added", calls-1))
+			if n := len(reply.Elements[1].Elements); n > 10 || calls > 220 {
+				t.Fatalf("%+v: call %d returned %d keys", c, calls, n)
+			}
+			if added := s.fill(c.format+" added", 100); calls%2 == 0 { // the tag's slot is crowded by turns
+				s.do(append([]string{"del"}, added...)...)
+			}
 		}
-		if slices.Sort(got); !slices.Equal(got, want) || calls > c.callsMax || calls < 10 {
-			t.Errorf("%+v: %d of %d keys in %d calls", c, len(got), len(want), calls)
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("%+v: %d of %d keys", c, len(got), len(want))
 		}
 	}
+}
+
+func TestScansCostTheirCount(t *testing.T) {
+	const items, workMax = 10_000, 16 << 10
+	s := newTestShard(t)
+	slot := shard.SlotIn(1, nil)
+	tagged := strings.ReplaceAll(string(shard.SlotKey(slot)), "%", "%%") + "%d"
+	check := func(what string, command ...string) {
+		if work := s.workOfLast(command); work > workMax {
+			t.Errorf("%s: %q counts %d, want at most %d", what, command, work, workMax)
+		}
+	}
+	for _, step := range []struct {
+		what string
+		db   int
+		add  func()
+	}{
+		{"beside pages", 1, func() {
+			s.do(append([]string{"rpush", "list"}, slices.Repeat([]string{strings.Repeat("x", 1000)}, items)...)...)
+		}},
+		{"beside the keys of database 0", 0, func() { s.fill(tagged, items) }},
+		{"among many keys", 1, func() { s.fill("k%d", items) }},
+	} {
+		s.db = step.db
+		step.add()
+		s.db = 1
+		check(step.what, "scan", "0")
+		check(step.what, "randomkey")
+		check(step.what, "dbsize")
+	}
+	s.db = 0
+	check("under a hash tag", "scan", fmt.Sprint(uint64(slot)*slotPositions))
+	check("under a hash tag", "cluster", "getkeysinslot", fmt.Sprint(slot), "10")
+}
+
+func TestAScriptScansItsOwnWrites(t *testing.T) {
+	const script = `
+		for i = 1, 10000 do redis.call('set', string.format(ARGV[1], -i), 'v') end
+		local cursor, found = '0', 0
+		repeat
+			local reply = redis.call('scan', cursor)
+			assert(#reply[2] <= 10)
+			cursor, found = reply[1], found + #reply[2]
+			redis.call('del', 'none', unpack(reply[2]))
+		until cursor == '0'
+		return {found, redis.call('dbsize'), redis.call('randomkey')}`
+	for _, c := range keyLayouts {
+		s := newTestShard(t)
+		s.db = c.db
+		s.fill(c.format, 5000)
+		if got := s.do("eval", script, "0", c.format).String(); got != "[15000 0 nil]" {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+// A cursor outlasts an upgrade, after which the log's commands read slots in another way.
+func TestACursorOfLevel4StaysValid(t *testing.T) {
+	s := newTestShardAt(t, 4)
+	s.db = 1
+	want := s.fill("k%d", 3000)
+	first := s.multi([]string{"del", "none"}, []string{"scan", "0"}).Elements[1]
+	rest := s.do("scan", string(first.Elements[0].Bytes), "count", "3000")
+	got := append(bulks(first.Elements[1]), bulks(rest.Elements[1])...)
+	if slices.Sort(got); !slices.Equal(got, want) || len(first.Elements[1].Elements) <= 10 {
+		t.Errorf("%d of %d keys, after %v", len(got), len(want), first)
+	}
+}
+
+func TestAFlushStepCountsBytes(t *testing.T) {
+	s := newTestShard(t)
+	for i := range 2000 {
+		s.do("set", fmt.Sprint(i), strings.Repeat("x", 2*flushKeyBytes))
+	}
+	s.do("flushstep", "db", "")
+	if deleted := 2000 - s.do("dbsize").Int; deleted != flushStepKeys/3+1 {
+		t.Errorf("one step deleted %d keys", deleted)
+	}
+}
+
+func TestRandomKeyPassesExpiredKeys(t *testing.T) {
+	s := newTestShard(t)
+	s.db = 1
+	for i := range 3000 {
+		s.do("set", fmt.Sprint(i), "v", "px", "1")
+	}
+	s.advance(1)
+	s.transcript(`
+		randomkey -> nil
+		set kept v -> OK
+		randomkey -> "kept"`)
 }
 
 func TestAShardAnswersForItsOwnSlots(t *testing.T) {

@@ -46,8 +46,8 @@ func TestFruitlessWorkIsCounted(t *testing.T) {
 		commands [][]string
 		least    int
 	}{
-		{[][]string{{"scan", "0"}}, n * visitWork},
-		{[][]string{{"randomkey"}}, n * visitWork},
+		{[][]string{mset, {"scan", "0", "match", "none"}}, n * visitWork},
+		{[][]string{mset, {"randomkey"}}, n * visitWork},
 		{[][]string{mset, {"keys", "none"}}, n * visitWork},
 		{[][]string{mset, {"script", "exists", strings.Repeat("0", 40)}}, n * visitWork},
 		{[][]string{{"getex", "string", "ex", "0"}}, 100 * len(long)},

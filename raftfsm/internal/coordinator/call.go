@@ -33,6 +33,8 @@ type Fetch struct {
 	Keys  [][]byte `msgpack:"k,omitempty"`
 	Slots []uint16 `msgpack:"s,omitempty"`
 	Range *Range   `msgpack:"r,omitempty"`
+	// Window asks for the keys that follow a place in the hash order.
+	Window *store.Cursor `msgpack:"w,omitempty"`
 	// Counts asks for those of all locked slots.
 	Counts bool `msgpack:"c,omitempty"`
 }
@@ -63,6 +65,8 @@ type Answer struct {
 	Slots  int                        `msgpack:"s,omitempty"`
 	Next   []byte                     `msgpack:"n,omitempty"`
 	Counts map[uint16]store.KeyCounts `msgpack:"c,omitempty"`
+	// WindowEnd is the hash at which the Window of a Fetch ends.
+	WindowEnd uint64 `msgpack:"w,omitempty"`
 	// TooLarge means that the items were left out, because they are more than a round may read.
 	TooLarge bool `msgpack:"b,omitempty"`
 
@@ -127,6 +131,9 @@ func (f *Fetch) Read(s *store.Store, locks []shardstate.Lock, a *Answer) {
 	}
 	if f.Range != nil {
 		a.Next = items.Range([]byte(f.Range.From), []byte(f.Range.To), fetchBytes)
+	}
+	if f.Window != nil {
+		a.WindowEnd = items.Window(*f.Window, fetchBytes)
 	}
 	if f.Counts {
 		a.Counts = make(map[uint16]store.KeyCounts)

@@ -46,6 +46,7 @@ type source struct {
 	collections map[string]*collection
 	ranges      map[Range]fetchedRange
 	slots       map[uint16][]store.Place
+	windows     map[store.Cursor]fetchedWindow
 
 	// Of the pass at hand.
 	current   *txn
@@ -63,9 +64,15 @@ type fetchedRange struct {
 	next []byte
 }
 
+type fetchedWindow struct {
+	keys []store.Place
+	end  uint64
+}
+
 func newSource() source {
 	return source{items: map[string]*store.Item{}, attached: map[string][]*store.Item{},
-		collections: map[string]*collection{}, ranges: map[Range]fetchedRange{}, slots: map[uint16][]store.Place{}}
+		collections: map[string]*collection{}, ranges: map[Range]fetchedRange{}, slots: map[uint16][]store.Place{},
+		windows: map[store.Cursor]fetchedWindow{}}
 }
 
 // needsLock reports whether a stored key is an application's, or part of one.
@@ -144,7 +151,13 @@ func (r *round) fetchKey(slot uint16, key []byte, pages *collection) {
 		r.current.guesses = append(r.current.guesses, key)
 	case prefix != nil && (pages.fetches+1)*fetchCostBytes >= pages.bytes && pages.bytes < int64(BytesMax-r.bytes):
 		all := Range{From: string(prefix) + "\x00", To: string(prefix) + "\xff\xff\xff\xff\x00"}
+		most := int64(r.bytes) + 2*pages.bytes + fetchCostBytes
 		for !pages.complete && r.failure == noFailure {
+			if int64(r.bytes) > most { // the head does not count the pages that wait to be freed
+				pages.bytes = BytesMax
+				r.fetchKey(slot, key, pages)
+				return
+			}
 			if a, _ := r.fetch(m, &Fetch{Range: &all}); a != nil {
 				all.From, pages.complete = string(a.Next), a.Next == nil
 			}
@@ -213,9 +226,9 @@ func (r *round) Slot(slot uint16) []store.Place {
 	if keys, known := r.slots[slot]; known || m == nil {
 		return keys
 	}
-	f := new(Fetch)
-	for next := slot; next < slot+slotsAhead; next++ {
-		if _, known := r.slots[next]; !known && r.locked[next] == m {
+	f := &Fetch{Slots: []uint16{slot}}
+	for next := slot + 1; next < slot+slotsAhead; next++ {
+		if _, known := r.slots[next]; !known && r.locked[next] == m && !m.counts[next].Crowded() {
 			f.Slots = append(f.Slots, next)
 		}
 	}
@@ -230,6 +243,23 @@ func (r *round) Slot(slot uint16) []store.Place {
 		r.slots[key.Slot] = append(r.slots[key.Slot], key)
 	}
 	return r.slots[slot]
+}
+
+// Window implements store.Source.
+func (r *round) Window(from store.Cursor) (keys []store.Place, end uint64) {
+	if found, known := r.windows[from]; known {
+		return found.keys, found.end
+	}
+	m := r.holderOfWhole(from.Slot)
+	if m == nil {
+		return nil, store.CursorHashes
+	}
+	a, keys := r.fetch(m, &Fetch{Window: &from})
+	if a == nil {
+		return nil, store.CursorHashes
+	}
+	r.windows[from] = fetchedWindow{keys, a.WindowEnd}
+	return keys, a.WindowEnd
 }
 
 // Counts implements store.Source.

@@ -317,9 +317,7 @@ func (m *Machine) discard(_ *store.Store, next *MoveState, step *Step) error {
 	return nil
 }
 
-// drop frees hidden slots until it has freed step.Number keys. It takes whole slots, because the order of the keys in a
-// slot differs between replicas. Only pages and the keys of a Redis database, of which one slot may have millions, stand
-// together in the order of keys, and go in slices.
+// drop frees hidden slots until it has freed step.Number keys. A slot that has more goes in slices.
 func (m *Machine) drop(s *store.Store, next *MoveState, step *Step) error {
 	keys := uint64(0)
 	for _, slot := range s.HiddenSlots() {
@@ -335,8 +333,14 @@ func (m *Machine) drop(s *store.Store, next *MoveState, step *Step) error {
 	return nil
 }
 
-// shed frees some of a hidden slot's pages or database keys, and reports whether it had any.
+// shedsOrdinaryLevel is the format level from which the keys under one hash tag are dropped in slices too.
+const shedsOrdinaryLevel = 5
+
+// shed frees some of a hidden slot's keys or pages, the same on every replica, and reports whether it found any.
 func shed(s *store.Store, slot shard.Slot, limit int) bool {
+	if s.Level() >= shedsOrdinaryLevel && s.ShedOrdinary(uint16(slot), limit) > 0 {
+		return true
+	}
 	for db := 1; db < shard.Databases; db++ {
 		if shard.SlotIn(db, nil) == slot && s.Shed(shard.StoredKey(db, nil), limit) > 0 {
 			return true
