@@ -221,7 +221,7 @@ func TestHugeCommandsAreSplit(t *testing.T) {
 	_, c := startFourShards(t)
 	keys := "a b c d {a}2 {b}2 {c}2 {d}2 {a}3 {b}3"
 	for key := range strings.FieldsSeq(keys) {
-		expectAnswers(t, c, programOf(0, "setrange "+key+" 6999999 x"), "7000000")
+		expectAnswers(t, c, programOf(0, "set "+key+" "+strings.Repeat("x", 7e6)), "OK")
 	}
 	expectAnswers(t, c, transactionOf(0, "del "+keys), "ERR")
 	expectAnswers(t, c, programOf(0, "exists "+keys+"; del "+keys+"; dbsize"), "10 10 0")

@@ -170,19 +170,19 @@ func TestTransactionOverTheLimit(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := newMoveTest(t, nil)
-		const size = "35000000"
+		const fill = "local s = ('x'):rep(1e6) for i = 1, 35 do redis.call('append', KEYS[1], s) end return 1"
 		tooLarge := "-" + string(redis.ErrTransactionTooLarge) + "\r\n"
-		grow := [][]string{{"setrange", "a", size, "x"}, {"setrange", "b", size, "x"}}
+		grow := [][]string{{"eval", fill, "1", "a"}, {"eval", fill, "1", "b"}}
 		if got := c.span(true, grow...); string(got) != tooLarge {
 			t.Errorf("writing: %.200q", got)
 		}
 		c.wantSpan(":0", "exists a b")
 		for i := range grow { // a pipeline is cut short instead
-			if got := c.span(false, grow[i:]...); string(got) != ":35000001\r\n" {
+			if got := c.span(false, grow[i:]...); string(got) != ":1\r\n" {
 				t.Errorf("a pipeline: %.200q", got)
 			}
 		}
-		if got := c.span(false, strings.Fields("del a b")); string(got) != tooLarge {
+		if got := c.span(false, strings.Fields("bitop xor a a b")); string(got) != tooLarge {
 			t.Errorf("reading: %.200q", got)
 		}
 	})

@@ -37,8 +37,14 @@ func (s *Store) ApplyInto(result *Result, slot uint16, op *Op) {
 	if s.findLocked(t, hash, op.Key, &held) && !over(s.endOfLocked(&held), s.time) {
 		current = &held
 	}
-	result.describe(op, current)
-	o := evaluate(op, current, s.time, valueBytesMax, s.digits[:0])
+	seen := current
+	if held.typed && op.readsValue() {
+		tx := s.Begin()
+		seen = tx.whole(current, valueBytesMax)
+		tx.Rollback()
+	}
+	result.describe(op, seen)
+	o := evaluate(op, seen, s.time, valueBytesMax, s.digits[:0])
 	result.Status = o.status
 	switch o.effect {
 	case effectNone:
@@ -175,6 +181,9 @@ func (s *Store) Reap(slot uint16, cutoff Time, limit int) int {
 		return 0
 	}
 	if t.counts.Internal > 0 {
+		if swept := s.sweepDue(limit); swept > 0 {
+			return swept
+		}
 		s.due = s.withPages(slot, s.due, limit)
 	}
 	if t.attached > 0 {

@@ -288,7 +288,7 @@ func (op *Op) abortsBatch(status Status) bool {
 func (w *batchWork) at(key []byte) *txKey { return w.Tx.at(w.slot, key) }
 
 func (w *batchWork) holds(c *Comparison) bool {
-	return c.Condition.holds(w.at(c.Key).current(), c.Version, c.Value)
+	return c.Condition.holds(w.whole(w.at(c.Key).current(), len(c.Value)), c.Version, c.Value)
 }
 
 // do works one op out.
@@ -300,6 +300,9 @@ func (w *batchWork) do(op *Op, resultBytesMax int) Result {
 	}
 	k := w.at(op.Key)
 	current := k.current()
+	if op.readsValue() {
+		current = w.whole(current, valueBytesMax)
+	}
 	if current != nil && op.ReturnsValue() {
 		if w.resultBytes += len(current.value); w.resultBytes > resultBytesMax {
 			return Result{Status: StatusAnswerFull}
@@ -350,10 +353,11 @@ func (tx *Tx) writeKeys(changed []*txKey, byTx bool) {
 		}
 	}
 	if s.history != nil {
-		s.noteKeys(changed, tx.notes, byTx)
+		tx.noteKeys(changed, byTx)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	tx.writeCopiesLocked(changed)
 	s.version++
 	s.removeDueLocked()
 	for _, k := range changed {

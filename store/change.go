@@ -61,7 +61,7 @@ type Change struct {
 	// The key's state before. One that had expired and was not reaped did not exist.
 	Existed         bool
 	PreviousVersion Version
-	Previous        []byte // empty for a collection and for a page
+	Previous        []byte // empty for a collection and its pages; for paged strings, see History.Whole
 	PreviousTyped   bool
 
 	values valuesRef

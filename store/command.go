@@ -140,6 +140,9 @@ func (op *Op) FormatLevel() uint32 {
 	if op.Condition == CondAlone {
 		level = max(level, condAloneLevel)
 	}
+	if op.Backup != nil && op.Backup.Typed && pagedString(op.Value, 0) != nil {
+		level = max(level, PagedStringsLevel)
+	}
 	if op.Batch != nil {
 		for inner := range op.Batch.Ops {
 			level = max(level, inner.FormatLevel())

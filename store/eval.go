@@ -55,7 +55,10 @@ func evaluate(op *Op, current *record, now Time, valueBytesMax int, digits []byt
 		return outcome{status: StatusConditionNotMet}
 	case current == nil && c.flags&needsKey != 0:
 		return outcome{status: StatusNotFound}
-	case current != nil && current.typed && (c.flags&RevealsValue != 0 || op.ReturnsValue()):
+	case current != nil && current.typed && op.readsValue():
+		if current.pagedString() != nil { // see Tx.whole
+			return outcome{status: StatusTooLarge}
+		}
 		return outcome{status: StatusWrongType}
 	}
 	in := input{op: op, now: now, valueBytesMax: valueBytesMax, digits: digits}

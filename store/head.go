@@ -32,13 +32,13 @@ func (t Type) String() string {
 }
 
 // Head is the value of a typed item: all of a small collection, and the root of a large one, whose other parts are
-// items of their own (pages.go).
+// items of their own (pages.go). A paged string has one too (string.go).
 //
 //	type 1 │ length uvarint │ ID's length 1 │ ID │ next page uvarint │ bytes of pages uvarint │ body
 //	                                          └──────── only if there is an ID ────────────┘
 type Head struct {
 	Type   Type
-	Length int64 // members
+	Length int64 // members, or the bytes of a string
 	Pages  Pages
 	Body   []byte // means nothing to the store
 }
@@ -94,7 +94,7 @@ func DecodeHead(value []byte) (h Head, ok bool) {
 	return h, true
 }
 
-// head returns the zero Head for a string.
+// head returns the zero Head for a plain string.
 func (r *record) head() (h Head) {
 	if r.typed {
 		h, _ = DecodeHead(r.value)

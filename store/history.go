@@ -32,6 +32,8 @@ type History struct {
 	// changed holds a token while there are changes that nobody was told of.
 	changed  chan struct{}
 	follower atomic.Pointer[func(until uint64)]
+	// store is the one whose changes these are.
+	store atomic.Pointer[Store]
 
 	// end is how far the history is published, and front how far it may be read; end <= front.
 	end, front atomic.Pointer[Point]

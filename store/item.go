@@ -88,6 +88,9 @@ func (r *record) meta() Meta {
 	if r.typed {
 		h := r.head()
 		m.Typed, m.Type, m.Length, m.PageBytes = true, h.Type, h.Length, h.Pages.Bytes
+		if h.IsString() {
+			m.Paged = r.pagedString()
+		}
 	}
 	return m
 }

@@ -7,6 +7,7 @@ import "bytes"
 func (s *Store) KeepHistory(h *History) {
 	h.Reset(behindVersion(s.version))
 	s.history = h
+	h.store.Store(s)
 }
 
 // The functions below stage changes at the next version. They come before the write, which frees the previous value.
@@ -21,12 +22,13 @@ func (s *Store) noteWrite(next, current *record, index uint32, byTx bool) {
 		c.Type = next.head().Type
 	}
 	c.precededBy(current)
-	s.history.stage(&c, len(c.Previous) > 0 && !next.typed && bytes.Equal(current.lease, next.lease))
+	s.history.stage(&c, len(c.Previous) > 0 && !next.typed && !current.typed && bytes.Equal(current.lease, next.lease))
 }
 
 // noteKeys stages all changes of a batch or a Tx, whose keys are composed: the items in due, the expiry of keys that
 // are written anew, the notes, and the keys.
-func (s *Store) noteKeys(changed []*txKey, notes []Change, byTx bool) {
+func (tx *Tx) noteKeys(changed []*txKey, byTx bool) {
+	s, notes := tx.store, tx.notes
 	s.noteDue(ChangeExpire, false)
 	done := len(s.due)
 	for _, k := range changed {
@@ -34,6 +36,7 @@ func (s *Store) noteKeys(changed []*txKey, notes []Change, byTx bool) {
 			done++
 		}
 	}
+	done = tx.noteCopies(changed, done)
 	all := done + len(notes) + len(changed)
 	for i := range notes {
 		note := &notes[i]
@@ -109,7 +112,7 @@ func (c *Change) precededBy(r *record) {
 		return
 	}
 	c.Existed, c.PreviousVersion, c.PreviousTyped = true, r.version, r.typed
-	if !r.typed && !isInternal(r.key) {
+	if h := r.head(); !r.typed && !isInternal(r.key) || h.IsString() || r.isStringPage() {
 		c.Previous = r.value
 	}
 }

@@ -256,7 +256,7 @@ func (v *RangeView) needsLocked(r *record) bool {
 	case r.expiresAt > 0 && v.leasing.has(r.slot):
 		return true
 	case isReserved(r.key) && !v.all:
-		return v.queries
+		return v.queries || r.isStringPage()
 	}
 	from := v.next
 	if v.queries && r.typed {

@@ -15,6 +15,19 @@ type Meta struct {
 	Type      Type
 	Length    int64
 	PageBytes int64
+	// Paged is set for a paged string. AppendString reads its value, for a caller that accepts its length.
+	Paged *PagedString
+}
+
+// StringBytes is the length of a plain or paged string, and 0 for a collection.
+func (m *Meta) StringBytes() int {
+	switch {
+	case m.Paged != nil:
+		return m.Paged.Length
+	case m.Typed:
+		return 0
+	}
+	return m.ValueBytes
 }
 
 // Presence tells a key that is missing from one that is only expired.
@@ -30,12 +43,17 @@ const (
 // owned; then dst comes back as it was. Use Lookup to tell these apart.
 func (s *Store) Get(slot uint16, key, dst []byte) (value []byte, m Meta, ok bool) {
 	value, m, status := s.Lookup(slot, key, dst)
+	if m.Paged != nil {
+		value, err := s.AppendString(dst, m.Paged)
+		return value, m, err == nil
+	}
 	return value, m, status == StatusOK
 }
 
 // Lookup appends the value of a key to dst and returns it with StatusOK. With StatusNotFound (missing or expired),
 // StatusWrongType and StatusNotOwned, dst comes back as it was. Key and ownership are read at the same moment, so a key whose slot is just
 // arriving or leaving is never reported as missing. Nothing is allocated where dst has room, but a lease's name.
+// Of a paged string nothing is appended: see Meta.Paged.
 func (s *Store) Lookup(slot uint16, key, dst []byte) (value []byte, m Meta, status Status) {
 	hash := s.index.Hash(key)
 	s.mu.RLock()
@@ -55,6 +73,9 @@ func (s *Store) Lookup(slot uint16, key, dst []byte) (value []byte, m Meta, stat
 	s.recency.noteRead(hash)
 	if m = r.meta(); r.typed {
 		s.mu.RUnlock()
+		if m.Paged != nil {
+			return dst, m, StatusOK
+		}
 		return dst, m, StatusWrongType
 	}
 	if r.large != 0 { // never modified, so it is copied while others go on

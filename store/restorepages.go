@@ -36,7 +36,7 @@ func (op *Op) RenamePages() error {
 	case op.Backup.Typed:
 		op.Value = bytes.Clone(op.Value)
 		h, ok := DecodeHead(op.Value)
-		if !ok || h.Type == TypeString {
+		if !ok || h.Type == TypeString && !h.IsString() {
 			return ErrOpInvalid
 		}
 		if h.Pages.ID != nil {
@@ -123,12 +123,13 @@ func (s *Store) restoreHead(slot uint16, op *Op, claim []byte, state pagesState,
 	default: // it was restored and has gone since, or its claim has expired
 		return StatusNotFound
 	}
-	if s.bytesOfPages(slot, claim) != h.Pages.Bytes {
+	if s.bytesOfPages(slot, claim) != s.bytesWithGarbage(slot, h.Pages) {
 		return StatusInvalid
 	}
 	status := write()
 	if status == StatusOK {
 		s.removeClaim(slot, claim)
+		s.triggerSweep(slot, h.Pages.ID)
 	}
 	return status
 }

@@ -176,15 +176,17 @@ func (d *decoder) string() []byte {
 	return d.text
 }
 
-func (d *decoder) appendString(dst []byte) []byte {
+func (d *decoder) appendString(dst []byte) []byte { return d.appendUpTo(dst, d.limits.StringBytesMax) }
+
+func (d *decoder) appendUpTo(dst []byte, bytesMax int) []byte {
 	first := d.byte()
 	if first >= stringInt8 && first <= stringInt32 {
 		return strconv.AppendInt(dst, signed(d.fixed(1<<(first-stringInt8))), 10)
 	}
 	stored, size := d.stringSizes(first)
 	switch {
-	case max(stored, size) > uint64(d.limits.StringBytesMax):
-		d.refuse("a string of %d bytes (the limit is %d)", size, d.limits.StringBytesMax)
+	case max(stored, size) > uint64(bytesMax):
+		d.refuse("a string of %d bytes (the limit is %d)", size, bytesMax)
 		d.skip(stored)
 		return dst
 	case first != stringLZF:

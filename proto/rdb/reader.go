@@ -40,6 +40,9 @@ type Emit func(args [][]byte) error
 type Limits struct {
 	// StringBytesMax bounds each string, and each node of packed elements. Reading takes a few times that much memory.
 	StringBytesMax int
+	// SetBytesMax, unless it is 0, bounds the value of a SET. A key with a longer string is built by APPENDs, and is
+	// bounded by Redis's 512 MiB in place of StringBytesMax.
+	SetBytesMax int
 	// ExpandedBytesMax bounds the sum of the compressed strings' sizes; 0: no limit.
 	ExpandedBytesMax int64
 	// UnusedFieldTTLs accepts a hash that is encoded with field TTLs if no field has one. Redis keeps that encoding

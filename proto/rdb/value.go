@@ -2,6 +2,7 @@ package rdb
 
 import (
 	"math"
+	"slices"
 	"strconv"
 )
 
@@ -24,7 +25,7 @@ type valueType struct {
 
 // Type 9, the zipmap, is missing: no server since Redis 2.4 writes it.
 var valueTypes = map[byte]*valueType{
-	typeString: {"SET", (*decoder).addString},
+	typeString: {"SET", (*decoder).stringValue},
 
 	typeList: {"RPUSH", plain(1)},
 	10:       {"RPUSH", packedIn(ziplist, 1)},
@@ -138,6 +139,25 @@ func (d *decoder) sendIfFull() {
 	if len(d.out.args) >= commandArgsMax || len(d.out.arena) >= commandBytesMax {
 		d.send()
 		d.out.args, d.out.arena = d.out.args[:2], d.out.arena[:0]
+	}
+}
+
+// stringValue reads the value of a key that is a string.
+func (d *decoder) stringValue() {
+	const valueBytesMax, partBytesMax = 512 << 20, 1 << 20
+	if d.limits.SetBytesMax == 0 {
+		d.addString()
+		return
+	}
+	value := d.appendUpTo(d.out.arena, valueBytesMax)
+	if len(value) <= d.limits.SetBytesMax {
+		d.out.push(value)
+		return
+	}
+	for part := range slices.Chunk(value, min(d.limits.SetBytesMax, partBytesMax)) {
+		d.out.args = append(d.out.args, part)
+		d.send()
+		d.begin("APPEND")
 	}
 }
 

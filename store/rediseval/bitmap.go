@@ -1,6 +1,8 @@
 package rediseval
 
 import (
+	"encoding/binary"
+	"iter"
 	"math/bits"
 
 	"github.com/ostraka-db/ostraka/proto/resp"
@@ -10,15 +12,12 @@ import (
 // A bitmap is a string. Bit 0 is the highest bit of its first byte, and the bits beyond its end are 0.
 
 func init() {
-	register(handlers{"getbit": getbit, "setbit": setbit, "bitcount": bitcount, "bitpos": bitpos, "bitop": bitop})
+	register(handlers{"getbit": getbit, "setbit": setbit, "bitcount": bitcount, "bitpos": bitpos})
 }
 
 var errBitOffset = resp.Error("ERR bit offset is not an integer or out of range")
 
 func bitAt(bitmap []byte, i int64) byte {
-	if i>>3 >= int64(len(bitmap)) {
-		return 0
-	}
 	return bitmap[i>>3] >> (7 - i&7) & 1
 }
 
@@ -29,7 +28,7 @@ func putBit(bitmap []byte, i int64, bit byte) {
 
 // parseBitOffset returns the bit at which the field with a number begins, if fields have a width.
 func parseBitOffset(arg []byte, width int64) (int64, error) {
-	const end = 8 * redisStringBytesMax
+	const end = 8 * store.StringBytesMax
 	n, ok := resp.ParseInt(arg)
 	if !ok || n < 0 || n >= end || n*width >= end {
 		return 0, errBitOffset
@@ -46,7 +45,9 @@ func getbit(c *call) error {
 	if err != nil {
 		return err
 	}
-	c.out.Int(int64(bitAt(k.value, offset)))
+	var b [1]byte
+	k.readAt(b[:], int(offset>>3))
+	c.out.Int(int64(bitAt(b[:], offset&7)))
 	return nil
 }
 
@@ -63,12 +64,13 @@ func setbit(c *call) error {
 	if err != nil {
 		return err
 	}
-	old, size := int64(bitAt(k.value, offset)), int(offset>>3)+1
-	if old != bit || size > len(k.value) {
-		bitmap := c.padded(k.value, size)
-		putBit(bitmap, offset, byte(bit))
-		k.setString(bitmap, keepDeadline)
-		c.notify('$', "setbit", k)
+	var b [1]byte
+	at := int(offset >> 3)
+	k.readAt(b[:], at)
+	old := int64(bitAt(b[:], offset&7))
+	if old != bit || at >= k.stringLength() {
+		putBit(b[:], offset&7, byte(bit))
+		c.overwrite(k, at, b[:], "setbit")
 	}
 	c.out.Int(old)
 	return nil
@@ -100,9 +102,29 @@ func parseBitRange(args [][]byte) (r bitRange, err error) {
 }
 
 // in returns the range as the bits [from, to) of a bitmap.
-func (r bitRange) in(bitmap []byte) (from, to int64) {
-	from, to = stringRange(r.first, r.last, int64(len(bitmap))*8/r.unit)
+func (r bitRange) in(bitmap *key) (from, to int64) {
+	from, to = stringRange(r.first, r.last, int64(bitmap.stringLength())*8/r.unit)
 	return from * r.unit, to * r.unit
+}
+
+// bitPart is the bits [from, to) of some bytes, which begin at the bit start of their bitmap.
+type bitPart struct {
+	bytes           []byte
+	start, from, to int64
+}
+
+// bitParts yields the bits [from, to) of a bitmap.
+func (k *key) bitParts(from, to int64) iter.Seq[bitPart] {
+	return func(yield func(bitPart) bool) {
+		start := from &^ 7
+		for part := range k.stringParts(int(from>>3), int((to+7)>>3)) {
+			size := 8 * int64(len(part))
+			if !yield(bitPart{part, start, max(from-start, 0), min(to-start, size)}) {
+				return
+			}
+			start += size
+		}
+	}
 }
 
 func bitcount(c *call) error {
@@ -121,9 +143,13 @@ func bitcount(c *call) error {
 	if err != nil {
 		return err
 	}
-	from, to := r.in(k.value)
+	from, to := r.in(k)
 	c.spend(int(to-from) / 8)
-	c.out.Int(countBits(k.value, from, to))
+	var n int64
+	for part := range k.bitParts(from, to) {
+		n += countBits(part.bytes, part.from, part.to)
+	}
+	c.out.Int(n)
 	return nil
 }
 
@@ -134,7 +160,10 @@ func countBits(bitmap []byte, from, to int64) (n int64) {
 	for ; from < to && to&7 != 0; to-- {
 		n += int64(bitAt(bitmap, to-1))
 	}
-	for _, b := range bitmap[from>>3 : to>>3] {
+	for bitmap = bitmap[from>>3 : to>>3]; len(bitmap) >= 8; bitmap = bitmap[8:] {
+		n += int64(bits.OnesCount64(binary.LittleEndian.Uint64(bitmap)))
+	}
+	for _, b := range bitmap {
 		n += int64(bits.OnesCount8(b))
 	}
 	return n
@@ -160,8 +189,14 @@ func bitpos(c *call) error {
 	if err != nil {
 		return err
 	}
-	from, to := r.in(k.value)
-	position := findBit(k.value, from, to, byte(bit))
+	from, to := r.in(k)
+	position := to
+	for part := range k.bitParts(from, to) {
+		if found := findBit(part.bytes, part.from, part.to, byte(bit)); found < part.to {
+			position = part.start + found
+			break
+		}
+	}
 	c.spend(int(position-from) / 8)
 	c.surcharge(int(position-from) / 4)
 	// Without a last position, the search for a 0 goes on beyond the end.
@@ -174,61 +209,12 @@ func bitpos(c *call) error {
 
 // findBit returns the first position in [from, to) that has the bit, or else to.
 func findBit(bitmap []byte, from, to int64, bit byte) int64 {
-	without := bit - 1 // a byte that lacks the bit
+	without := uint64(bit) - 1 // a word that lacks the bit
 	for from < to && bitAt(bitmap, from) != bit {
-		if bitmap[from>>3] == without {
-			from |= 7
+		if rest := bitmap[from>>3:]; len(rest) >= 8 && binary.LittleEndian.Uint64(rest) == without {
+			from = from&^7 + 63
 		}
 		from++
 	}
 	return min(from, to)
-}
-
-func bitop(c *call) error {
-	combine, err := parseBitOperator(c.args[1], len(c.args)-3)
-	if err != nil {
-		return err
-	}
-	var sources [][]byte
-	size := 0
-	for _, name := range c.args[3:] {
-		k, err := c.typed(name, store.TypeString)
-		if err != nil {
-			return err
-		}
-		sources, size = append(sources, k.value), max(size, len(k.value))
-	}
-	result := c.padded(sources[0], size)
-	if !is(c.args[1], "not") {
-		sources = sources[1:]
-	}
-	for _, source := range sources {
-		c.surcharge(4 * size)
-		for i, b := range c.padded(source, size) {
-			result[i] = combine(result[i], b)
-		}
-	}
-	if destination := c.key(c.args[2]); size > 0 {
-		c.setValue(destination, result, 0)
-	} else {
-		c.remove(destination)
-	}
-	c.out.Int(int64(size))
-	return nil
-}
-
-func parseBitOperator(name []byte, sources int) (func(a, b byte) byte, error) {
-	switch {
-	case is(name, "and"):
-		return func(a, b byte) byte { return a & b }, nil
-	case is(name, "or"):
-		return func(a, b byte) byte { return a | b }, nil
-	case is(name, "xor"):
-		return func(a, b byte) byte { return a ^ b }, nil
-	case !is(name, "not"):
-		return nil, errSyntax
-	case sources != 1:
-		return nil, resp.Error("ERR BITOP NOT must be called with a single source key.")
-	}
-	return func(_, b byte) byte { return ^b }, nil
 }

@@ -58,23 +58,30 @@ func bitfield(c *call) error {
 	if err != nil {
 		return err
 	}
-	bitmap := k.value
+	grown, changed := size > k.stringLength(), false
 	if size > 0 {
-		bitmap = c.padded(bitmap, size)
+		k.extend(size)
 	}
-	grown, changed := len(bitmap) > len(k.value), false
 	c.out.Array(len(ops))
+	var buffer [9]byte // a field of 64 bits may begin within a byte
 	for _, op := range ops {
-		old := op.load(bitmap)
-		if n, ok := op.apply(bitmap, old); ok {
-			c.out.Int(n)
-			changed = changed || op.action != fieldGet && (grown || op.load(bitmap) != old)
-		} else {
+		at := int(op.offset >> 3)
+		op.offset &= 7
+		window := buffer[:(op.offset+op.width+7)/8]
+		k.readAt(window, at)
+		old := op.load(window)
+		n, ok := op.apply(window, old)
+		if !ok {
 			c.out.Null()
+			continue
+		}
+		if c.out.Int(n); op.action != fieldGet && (grown || op.load(window) != old) {
+			k.writeAt(window, at)
+			changed = true
 		}
 	}
 	if grown || changed {
-		k.setString(bitmap, keepDeadline)
+		k.write(keepDeadline)
 	}
 	if changed {
 		c.notify('$', "setbit", k)

@@ -10,6 +10,7 @@ import (
 	"github.com/ostraka-db/ostraka/proto/rdb"
 	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/proto/resp"
+	"github.com/ostraka-db/ostraka/store"
 )
 
 // DUMP and RESTORE know no collection's layout: they read and write through the families' own commands.
@@ -183,6 +184,9 @@ func (c *call) decodePayload(name, payload []byte) (commands []byte, err error) 
 	in := bufio.NewReaderSize(bytes.NewReader(payload), min(len(payload), 64<<10))
 	limits := rdb.Limits{StringBytesMax: restoreBytesMax, ExpandedBytesMax: restoreBytesMax,
 		UnusedFieldTTLs: c.level >= unusedFieldTTLsLevel}
+	if c.level >= store.PagedStringsLevel {
+		limits.SetBytesMax = c.valueBytesMax
+	}
 	c.spend(min(rdb.ExpansionMax*len(payload), restoreBytesMax)) // what yields no command is work too
 	err = rdb.ReadPayload(in, limits, name, func(args [][]byte) error {
 		if commands = resp.AppendCommand(commands, args...); len(commands) > 2*restoreBytesMax {

@@ -50,11 +50,12 @@ func (c *call) hllKey(name []byte) (*key, error) {
 	if err != nil || !k.exists {
 		return k, err
 	}
-	if !hasHLLHeader(k.value) {
+	value := k.parsedString()
+	if !hasHLLHeader(value) {
 		return nil, errNotHLL
 	}
 	c.spend(hllRegisters)
-	c.surcharge(2 * len(k.value))
+	c.surcharge(2 * len(value))
 	return k, nil
 }
 
@@ -70,7 +71,7 @@ func (h *hyperLogLog) mergeKeys(c *call, names [][]byte) (first *key, err error)
 		if err != nil {
 			return nil, err
 		}
-		if k.exists && !h.merge(k.value) {
+		if k.exists && !h.merge(k.parsedString()) {
 			return nil, errCorruptHLL
 		}
 		if first == nil {
@@ -116,8 +117,8 @@ func pfcount(c *call) error {
 	if err != nil {
 		return err
 	}
-	if len(c.args) == 2 && k.exists && k.value[hllHeaderBytes-1]&hllStale == 0 {
-		c.out.Int(int64(binary.LittleEndian.Uint64(k.value[hllCacheAt:])))
+	if value := k.parsedString(); len(c.args) == 2 && k.exists && value[hllHeaderBytes-1]&hllStale == 0 {
+		c.out.Int(int64(binary.LittleEndian.Uint64(value[hllCacheAt:])))
 		return nil
 	}
 	var h hyperLogLog

@@ -24,9 +24,9 @@ type key struct {
 	typ       store.Type
 	version   store.Version
 	expiresAt store.Time
-	value     []byte // of a string
+	value     []byte // of a plain string
 
-	// Of a collection. The caller of save has changed tree and meta.
+	// Of a collection. The caller of save has changed tree and meta. A paged string has length and pages.
 	tree   *pagetree.Tree
 	meta   []byte // the family's own
 	length int64
@@ -88,6 +88,10 @@ func (k *key) open(e store.Entry) {
 		return
 	}
 	head, ok := store.DecodeHead(e.Value)
+	if head.IsString() {
+		k.length, k.pages = head.Length, head.Pages
+		return
+	}
 	size, n := binary.Uvarint(head.Body)
 	if !ok || head.Type == store.TypeString || n <= 0 || size > uint64(len(head.Body)-n) {
 		k.run.abort(errDamaged)
@@ -126,7 +130,7 @@ func (r *run) checkValue(size int) {
 // setString makes the key a string. A deadline that has passed deletes it.
 func (k *key) setString(value []byte, deadline int64) {
 	k.run.checkValue(len(value))
-	if k.typ != store.TypeString {
+	if k.typ != store.TypeString || k.isPagedString() {
 		k.become(store.TypeString)
 	}
 	k.value = value
@@ -134,7 +138,13 @@ func (k *key) setString(value []byte, deadline int64) {
 }
 
 // setDeadline changes the deadline of a key that exists; 0 removes it.
-func (k *key) setDeadline(deadline int64) { k.write(deadline) }
+func (k *key) setDeadline(deadline int64) {
+	renewed := k.expiresAt != 0 && deadline > k.run.now()
+	if renewed && len(k.value) > renewedBytesMax && k.run.needsPages(len(k.value)) {
+		k.pageString()
+	}
+	k.write(deadline)
+}
 
 // save stores a collection that now has length members. An empty one is deleted, unless it is a stream.
 func (k *key) save(length int64) {
@@ -179,7 +189,7 @@ func (k *key) write(deadline int64) {
 	case deadline != 0 && deadline < farDeadline:
 		e.ExpiresAt -= r.offset
 	}
-	if k.typ != store.TypeString {
+	if k.typ != store.TypeString || k.isPagedString() {
 		e.Value, e.Typed = k.encodeHead(), true
 	}
 	r.spend(keyWork + len(e.Value))
@@ -192,7 +202,11 @@ func (k *key) write(deadline int64) {
 }
 
 func (k *key) encodeHead() []byte {
-	head, root := store.Head{Type: k.typ, Length: k.length, Pages: k.pages}, k.tree.Root()
+	head := store.Head{Type: k.typ, Length: k.length, Pages: k.pages}
+	if k.typ == store.TypeString {
+		return head.Append(k.run.tx.Alloc(store.HeadBytesMax)[:0])
+	}
+	root := k.tree.Root()
 	b := k.run.tx.Alloc(store.HeadBytesMax + binary.MaxVarintLen32 + len(k.meta) + len(root))
 	b = binary.AppendUvarint(head.Append(b[:0]), uint64(len(k.meta)))
 	return append(append(b, k.meta...), root...)
@@ -203,7 +217,7 @@ func (k *key) bytes() int64 {
 	const itemBytes, pageBytes = 29, 1024 // what the store adds to an item; a page's usual size
 	size := int64(itemBytes + len(k.stored) + len(k.value) + len(k.meta))
 	if k.typ != store.TypeString {
-		size += int64(len(k.tree.Root())) + k.pages.Bytes + k.pages.Bytes/pageBytes*int64(itemBytes+store.PageKeyBytes)
+		size += int64(len(k.tree.Root()))
 	}
-	return size
+	return size + k.pages.Bytes + k.pages.Bytes/pageBytes*int64(itemBytes+store.PageKeyBytes)
 }

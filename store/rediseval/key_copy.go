@@ -7,6 +7,10 @@ import (
 
 // copyTo gives another key the value and deadline of this one, in O(size).
 func (k *key) copyTo(dst *key) {
+	if k.isPagedString() {
+		k.copyPagesTo(dst)
+		return
+	}
 	k.run.spend(int(k.pages.Bytes) * copyWork)                             // first: InsertAll gathers all entries in memory before it spends any
 	k.run.surcharge(min(int(k.length), listedMembersMax) * visitSurcharge) // the root may hold them all
 	dst.reset(k.typ)
@@ -19,6 +23,10 @@ func (k *key) copyTo(dst *key) {
 
 // moveTo is copyTo and delete. Within a slot, the pages stay where they are.
 func (k *key) moveTo(dst *key) {
+	if k.isPagedString() {
+		k.movePagesTo(dst)
+		return
+	}
 	if k.slot != dst.slot || k.typ == store.TypeString {
 		k.copyTo(dst)
 	} else {

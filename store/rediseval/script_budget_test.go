@@ -16,7 +16,7 @@ func burn(percent int) string {
 }
 
 func TestStepsAndCommandsShareABudget(t *testing.T) {
-	const commands = " for i = 1, 1300 do redis.call('expire', 'large', 100) end " // about 60 % of the work
+	const commands = " for i = 1, 1300 do redis.call('bitcount', 'large') end " // 60 to 80 % of the work
 	eval := func(source string) []string { return []string{"eval", "redis.call('incr', 'n') " + source, "0"} }
 	for _, test := range []struct {
 		commands  [][]string

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"math/bits"
 	"slices"
+	"strconv"
 
 	"github.com/ostraka-db/ostraka/proto/resp"
 	"github.com/ostraka-db/ostraka/store"
@@ -36,7 +37,7 @@ func sortCommand(c *call) error {
 		return resp.Error("NOPERM BY and GET of SORT need the right to read all keys")
 	}
 	k := c.key(c.args[1])
-	items, err := c.sortItems(k)
+	items, err := c.sortItems(k, &o)
 	if err != nil {
 		return err
 	}
@@ -91,24 +92,36 @@ func parseSortOptions(args [][]byte, mayStore bool) (o sortOptions, err error) {
 	return o, nil
 }
 
-// sortItems returns a collection's elements in its own order.
-func (c *call) sortItems(k *key) (items []sortItem, err error) {
+// sortItems returns a collection's elements in its own order. If they stay in it, it returns only those within the
+// limit, and takes the offset out of o.
+func (c *call) sortItems(k *key, o *sortOptions) (items []sortItem, err error) {
 	if !k.exists {
 		return nil, nil
+	}
+	n, start, stop := int(k.length), []byte("0"), []byte("-1")
+	if c.level >= 5 && o.unsorted && (k.typ == store.TypeList || k.typ == store.TypeSortedSet) {
+		s := span{0, n}.outer(k.length-min(max(o.offset, 0), k.length), !o.descending)
+		if o.count >= 0 {
+			s = s.outer(o.count, o.descending)
+		}
+		if n, o.offset = s.size(), 0; n == 0 {
+			return nil, nil
+		}
+		start, stop = strconv.AppendInt(nil, int64(s.from), 10), strconv.AppendInt(nil, int64(s.to-1), 10)
 	}
 	var read [][]byte
 	switch k.typ {
 	case store.TypeList:
-		read = [][]byte{[]byte("lrange"), k.name, []byte("0"), []byte("-1")}
+		read = [][]byte{[]byte("lrange"), k.name, start, stop}
 	case store.TypeSortedSet:
-		read = [][]byte{[]byte("zrange"), k.name, []byte("0"), []byte("-1")}
+		read = [][]byte{[]byte("zrange"), k.name, start, stop}
 	case store.TypeSet:
 		read = [][]byte{[]byte("smembers"), k.name}
 	default:
 		return nil, errWrongType
 	}
-	comparisons := bits.Len64(uint64(k.length)) // of each element
-	c.spend(int(k.length) * (keyWork + visitWork*comparisons))
+	comparisons := bits.Len(uint(n)) // of each element
+	c.spend(n * (keyWork + visitWork*comparisons))
 	for _, element := range c.ask(read...).Elements {
 		c.spend(len(element.Bytes) * comparisons)
 		c.surcharge(memberSurcharge)
@@ -172,7 +185,7 @@ func (c *call) lookUpPattern(pattern, element []byte) []byte {
 	}
 	switch k := c.key(slices.Concat(before, element, suffix)); {
 	case k.exists && k.typ == store.TypeString && len(field) == 0:
-		return present(k.value)
+		return present(k.wholeString())
 	case k.exists && k.typ == store.TypeHash && len(field) > 0:
 		return c.ask([]byte("hget"), k.name, field).Bytes
 	}
@@ -218,11 +231,24 @@ func (c *call) deliverSorted(values [][]byte, destination []byte) {
 		c.remove(k)
 	} else {
 		k.reset(store.TypeList)
-		for i, value := range values {
-			k.tree.InsertAt(i, nil, value)
-		}
+		c.fillList(k, values)
 		k.save(int64(len(values)))
 		c.notify('l', "sortstore", k)
 	}
 	c.out.Int(int64(len(values)))
+}
+
+func (c *call) fillList(k *key, values [][]byte) {
+	if c.level < 5 {
+		for i, value := range values {
+			k.tree.InsertAt(i, nil, value)
+		}
+		return
+	}
+	for _, value := range values {
+		c.hold(value) // InsertAll gathers them
+	}
+	k.tree.InsertAll(0, func(yield func(key, value []byte) bool) {
+		slices.Values(values)(func(value []byte) bool { return yield(nil, value) })
+	})
 }

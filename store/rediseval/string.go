@@ -18,16 +18,21 @@ func init() {
 	})
 }
 
-// redisStringBytesMax is the size at which Redis refuses a string. The value limit is usually far lower.
-const redisStringBytesMax = 512 << 20
-
 // replyString replies with a key's string, or null if it has none.
 func (c *call) replyString(k *key) {
 	if k.exists && k.typ == store.TypeString {
-		c.out.Bulk(k.value)
+		c.replyRange(k, 0, k.stringLength())
 	} else {
 		c.out.Null()
 	}
+}
+
+// replyRange replies with the bytes [from, to) of a string.
+func (c *call) replyRange(k *key, from, to int) {
+	if k.isPagedString() && to-from > c.replyBytesMax {
+		c.abort(errReplyTooLarge)
+	}
+	c.out.Bulk(k.readString(from, to))
 }
 
 // replyFlag replies 1 or 0, in either protocol.
@@ -40,10 +45,10 @@ func (c *call) replyFlag(yes bool) {
 }
 
 // padded returns a copy of a string, with zeros added to make it at least size bytes long.
-func (c *call) padded(value []byte, size int) []byte {
+func (r *run) padded(value []byte, size int) []byte {
 	size = max(size, len(value))
-	c.checkValue(size)
-	c.spend(size)
+	r.checkValue(size)
+	r.spend(size)
 	b := make([]byte, size)
 	copy(b, value)
 	return b
@@ -222,7 +227,7 @@ func strlen(c *call) error {
 	if err != nil {
 		return err
 	}
-	c.out.Int(int64(len(k.value)))
+	c.out.Int(int64(k.stringLength()))
 	return nil
 }
 
@@ -239,11 +244,11 @@ func getrange(c *call) error {
 	if err != nil {
 		return err
 	}
-	from, to := stringRange(first, last, int64(len(k.value)))
+	from, to := stringRange(first, last, int64(k.stringLength()))
 	if last < first && first < 0 {
 		to = from
 	}
-	c.out.Bulk(k.value[from:to])
+	c.replyRange(k, int(from), int(to))
 	return nil
 }
 
@@ -273,12 +278,12 @@ func setrange(c *call) error {
 		return err
 	}
 	if patch := c.args[3]; len(patch) > 0 {
-		if offset > int64(redisStringBytesMax-len(patch)) {
-			return resp.Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+		if offset > int64(store.StringBytesMax-len(patch)) {
+			return errStringTooLong
 		}
 		c.overwrite(k, int(offset), patch, "setrange")
 	}
-	c.out.Int(int64(len(k.value)))
+	c.out.Int(int64(k.stringLength()))
 	return nil
 }
 
@@ -287,15 +292,15 @@ func appendString(c *call) error {
 	if err != nil {
 		return err
 	}
-	c.overwrite(k, len(k.value), c.args[2], "append")
-	c.out.Int(int64(len(k.value)))
+	c.overwrite(k, k.stringLength(), c.args[2], "append")
+	c.out.Int(int64(k.stringLength()))
 	return nil
 }
 
 func (c *call) overwrite(k *key, offset int, patch []byte, event string) {
-	value := c.padded(k.value, offset+len(patch))
-	copy(value[offset:], patch)
-	k.setString(value, keepDeadline)
+	k.extend(offset + len(patch))
+	k.writeAt(patch, offset)
+	k.write(keepDeadline)
 	c.notify('$', event, k)
 }
 
@@ -328,7 +333,7 @@ func (c *call) increment(delta int64) error {
 	}
 	var old int64
 	if k.exists {
-		if old, err = parseInt(k.value); err != nil {
+		if old, err = parseInt(k.parsedString()); err != nil {
 			return err
 		}
 	}
@@ -349,7 +354,7 @@ func incrbyfloat(c *call) error {
 	}
 	old := []byte("0")
 	if k.exists {
-		old = k.value
+		old = k.parsedString()
 	}
 	c.spend(addFloatsWork(old, c.args[2]))
 	sum, err := addFloats(old, c.args[2])

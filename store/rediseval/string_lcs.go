@@ -30,16 +30,17 @@ func lcs(c *call) error {
 	if err != nil {
 		return err
 	}
-	tableBytes := 4 * (len(a.value) + 1) * (len(b.value) + 1)
+	tableBytes := 4 * (a.stringLength() + 1) * (b.stringLength() + 1)
 	if tableBytes > lcsTableBytesMax {
 		return resp.Error("ERR Insufficient memory, transient memory for LCS exceeds 64 MiB")
 	}
 	c.spend(tableBytes)
 	c.surcharge(tableBytes)
-	runs := commonRuns(a.value, b.value)
+	text := a.wholeString()
+	runs := commonRuns(text, b.wholeString())
 	var common []byte
 	for _, run := range slices.Backward(runs) {
-		common = append(common, a.value[run.a:run.a+run.length]...)
+		common = append(common, text[run.a:run.a+run.length]...)
 	}
 	switch {
 	case options.indexes:

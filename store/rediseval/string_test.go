@@ -25,7 +25,7 @@ func TestStringsAsInRedis(t *testing.T) { differential(t, rdbtest.Strings) }
 func TestBitmapsAsInRedis(t *testing.T) { differential(t, rdbtest.Bitmaps) }
 
 func TestStringsStayWithinLimits(t *testing.T) {
-	s := newTestShard(t)
+	s := newTestShardAt(t, 4)
 	s.do("set", "long", strings.Repeat("x", 100_000))
 	s.transcript(`
 		setbit a 4294967295 1 -> ERR string exceeds maximum allowed size (value_bytes_max)

@@ -16,7 +16,7 @@ type valueType struct {
 
 // valueTypes has a row for each store.Type.
 var valueTypes = [...]valueType{
-	store.TypeString:    {"raw", func(_ *call, k *key) []byte { return rdb.DumpString(k.value) }},
+	store.TypeString:    {"raw", func(_ *call, k *key) []byte { return rdb.DumpString(k.wholeString()) }},
 	store.TypeList:      {"quicklist", dumpElements(rdb.DumpList)},
 	store.TypeSet:       {"hashtable", dumpElements(rdb.DumpSet)},
 	store.TypeSortedSet: {"skiplist", dumpSortedSet},

@@ -2,6 +2,8 @@ package console
 
 import (
 	"bytes"
+	"cmp"
+	"strconv"
 
 	pb "github.com/ostraka-db/ostraka/proto"
 	"github.com/ostraka-db/ostraka/proto/redis"
@@ -29,13 +31,7 @@ func (c *Console) viewCollection(r *request, key []byte, info *pb.TTLResponse) (
 		return v, nil
 	}
 	v.Columns = typ.Columns
-	p := redis.Program{Commands: resp.AppendCommand(nil, typ.ReadFirst(key, membersShown)...)}
-	answer, err := c.cfg.Commands.Query(r.Context(), &pb.QueryRequest{Key: key, Program: p.Append(nil)})
-	if err != nil {
-		return nil, err
-	}
-	r.read = len(answer.GetReplies())
-	reply, _, err := resp.Parse(answer.GetReplies())
+	reply, err := c.runQuery(r, key, typ.ReadFirst(key, membersShown)...)
 	if err != nil {
 		return nil, err
 	}
@@ -44,6 +40,24 @@ func (c *Console) viewCollection(r *request, key []byte, info *pb.TTLResponse) (
 		v.Rows = append(v.Rows, cells[:width])
 	}
 	return v, nil
+}
+
+// viewLongString returns as much of a string as is shown.
+func (c *Console) viewLongString(r *request, key []byte) ([]byte, error) {
+	reply, err := c.runQuery(r, key, []byte("getrange"), key, []byte("0"), []byte(strconv.Itoa(valueBytesMax-1)))
+	return reply.Bytes, cmp.Or(err, reply.Err())
+}
+
+// runQuery runs a command that reads a key.
+func (c *Console) runQuery(r *request, key []byte, args ...[]byte) (resp.Value, error) {
+	p := redis.Program{Commands: resp.AppendCommand(nil, args...)}
+	answer, err := c.cfg.Commands.Query(r.Context(), &pb.QueryRequest{Key: key, Program: p.Append(nil)})
+	if err != nil {
+		return resp.Value{}, err
+	}
+	r.read = len(answer.GetReplies())
+	reply, _, err := resp.Parse(answer.GetReplies())
+	return reply, err
 }
 
 // cellsOf flattens a reply with members.

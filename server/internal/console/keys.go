@@ -102,7 +102,13 @@ func (c *Console) serveValue(r *request) (*document, error) {
 	}
 	if info.GetType() != "" {
 		v := valueView{Found: true, Version: info.GetVersion(), Slot: shard.SlotOf(q.Key), TTLMs: info.GetTtlMs()}
-		if v.Collection, err = c.viewCollection(r, q.Key, info); err != nil {
+		if info.GetType() == "string" { // too long for a Get
+			v.Size = int(info.GetLength())
+			v.Value, err = c.viewLongString(r, q.Key)
+		} else {
+			v.Collection, err = c.viewCollection(r, q.Key, info)
+		}
+		if err != nil {
 			return nil, err
 		}
 		return newJSON(v)

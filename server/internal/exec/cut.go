@@ -96,7 +96,7 @@ func (s *Snapshot) Keys(database uint32, from []byte, yield func(Item)) (Page, e
 	}
 	limits, db := &s.call.cfg.Limits, int(database)
 	prefix := len(shard.StoredKey(db, nil))
-	visit := limits.visitor(&s.view, &Scan{KeysOnly: true}, yield)
+	visit := newPager(&s.view, &Scan{KeysOnly: true}, yield).visit
 	next, more, err := s.frozen.ScanReserved(shard.StoredKey(db, from),
 		append(shard.Reserved(shard.KindDatabase), byte(db+1)), limits.ScanItemsMax,
 		func(key, _ []byte, m store.Meta) bool { return visit(key[prefix:], nil, m) })

@@ -211,7 +211,7 @@ func admitAppends(b *store.Batch, replica Replica) error {
 		if err != nil && !errors.Is(err, shard.ErrStaleEpoch) { // the log answers that, also for a retry
 			return err
 		}
-		total += meta.ValueBytes
+		total += meta.StringBytes()
 		if err := reqerr.CheckLimit(LimitAppended, total, EntryValuesMax); err != nil {
 			return err
 		}

@@ -140,21 +140,29 @@ func (v *View) Read(r *Read, dst []byte, result *ReadResult) error {
 		result.Value, err = v.query(r, dst)
 	default:
 		result.Value, meta, result.Found, err = v.reader.Get(r.Key, dst)
+		if err == nil && meta.Paged != nil {
+			result.Value, err = v.appendString(dst, meta.Paged)
+		}
 	}
 	if err != nil {
 		return readError(v.shard, err)
 	}
 	if result.Found {
 		result.Version, result.TTL = meta.Version, v.reader.TTL(meta)
-		result.Leased, result.Collection = meta.Lease != "", collectionOf(meta)
-		if !meta.Typed {
-			result.ValueBytes = meta.ValueBytes
-		}
+		result.Leased, result.Collection = meta.Lease != "", v.limits.collectionOf(&meta)
+		result.ValueBytes = meta.StringBytes()
 	}
 	if !result.Found || v.stale || r.Kind == ReadMeta {
 		result.State = v.state(meta.Version)
 	}
 	return nil
+}
+
+func (v *View) appendString(dst []byte, p *store.PagedString) ([]byte, error) {
+	if err := reqerr.CheckLimit(store.LimitValueBytes, p.Length, v.limits.Sizes.ValueBytesMax); err != nil {
+		return dst, fmt.Errorf("%w; read the string in parts, with GETRANGE", err)
+	}
+	return v.reader.AppendString(dst, p)
 }
 
 func (v *View) query(r *Read, dst []byte) ([]byte, error) {
@@ -166,14 +174,15 @@ func (v *View) query(r *Read, dst []byte) ([]byte, error) {
 	return replies, err
 }
 
-// Collection is what the native protocol shows of a collection. It is zero for a key with a value.
+// Collection is what the native protocol shows of a collection, or of a paged string above the value limit. It is zero
+// for a key with a value.
 type Collection struct {
 	Type   string
 	Length int64
 }
 
-func collectionOf(m store.Meta) Collection {
-	if !m.Typed {
+func (l *Limits) collectionOf(m *store.Meta) Collection {
+	if !m.Typed || m.Paged != nil && m.Paged.Length <= l.Sizes.ValueBytesMax {
 		return Collection{}
 	}
 	return Collection{Type: m.Type.String(), Length: m.Length}

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/ostraka-db/ostraka/raftfsm"
@@ -27,6 +28,8 @@ type Replica interface {
 type Reader interface {
 	Warm(keys [][]byte)
 	Get(key, dst []byte) (value []byte, m store.Meta, ok bool, err error)
+	// AppendString is the store's.
+	AppendString(dst []byte, p *store.PagedString) ([]byte, error)
 	Peek(key []byte) (m store.Meta, ok bool, err error)
 	Query(key, program, rights []byte, valueBytesMax, replyBytesMax int, dst []byte) ([]byte, error)
 	OnWait(func())
@@ -61,6 +64,14 @@ func (g groupReplica) Open(ctx context.Context, d raftfsm.Demand) (Reader, error
 }
 
 type groupReader struct{ *raftfsm.Read }
+
+func (r groupReader) AppendString(dst []byte, p *store.PagedString) ([]byte, error) {
+	value, err := r.Store.AppendString(dst, p)
+	if err != nil {
+		err = fmt.Errorf("%w: a large string was replaced while it was read", raftfsm.ErrNotConfirmed)
+	}
+	return value, err
+}
 
 func (r groupReader) Scan(from, to []byte, all bool, limit int,
 	fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {

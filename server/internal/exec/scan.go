@@ -74,7 +74,11 @@ func (c *Call) Scan(ctx context.Context, q Scan, limit uint32, yield func(Item))
 	if q.Bulk {
 		limits.ScanItemsMax = min(limits.ScanItemsMax, math.MaxInt/bulkFactor) * bulkFactor
 	}
-	next, more := view.reader.Scan(q.Start, q.End, q.Stored, limits.pageItems(limit), limits.visitor(&view, &q, yield))
+	p := newPager(&view, &q, yield)
+	next, more := view.reader.Scan(q.Start, q.End, q.Stored, limits.pageItems(limit), p.visit)
+	if p.err != nil {
+		return Page{}, readError(to.shard, p.err)
+	}
 	return Page{More: more, Next: next, State: view.state(0)}, to.checkSlots(view.reader)
 }
 
@@ -115,22 +119,42 @@ func (l *Limits) pageItems(asked uint32) int {
 	return l.ScanItemsMax
 }
 
-// visitor returns the store's callback for one page. The item that reaches ScanBytesMax is included, so that a scan
-// can pass a value of any size.
-func (l *Limits) visitor(view *View, q *Scan, yield func(Item)) func(key, value []byte, m store.Meta) bool {
-	size, offset := 0, view.reader.WallOffset()
-	return func(key, value []byte, m store.Meta) bool {
-		item := Item{Key: key, Value: value, Version: m.Version, Lease: m.Lease, Collection: collectionOf(m)}
-		if q.KeysOnly || m.Typed && !q.Stored {
-			item.Value = nil
-		}
-		if m.ExpiresAt != 0 {
-			item.TTL, item.Deadline = view.reader.TTL(m), int64(m.ExpiresAt+offset)
-		}
-		yield(item)
-		size += len(key) + len(item.Value)
-		return size < l.ScanBytesMax
+// pager turns what the store's scan finds into the items of one page.
+type pager struct {
+	view         *View
+	scan         *Scan
+	yield        func(Item)
+	appendString func(dst []byte, p *store.PagedString) ([]byte, error)
+	wallOffset   store.Time
+	size         int
+	err          error
+}
+
+func newPager(view *View, q *Scan, yield func(Item)) *pager {
+	return &pager{view: view, scan: q, yield: yield, appendString: view.reader.AppendString,
+		wallOffset: view.reader.WallOffset()}
+}
+
+// visit includes the item that reaches ScanBytesMax, so that a scan can pass a value of any size.
+func (p *pager) visit(key, value []byte, m store.Meta) bool {
+	if p.scan.Stored {
+		m.Paged = nil // a head like any other
 	}
+	item := Item{Key: key, Value: value, Version: m.Version, Lease: m.Lease, Collection: p.view.limits.collectionOf(&m)}
+	switch {
+	case p.scan.KeysOnly, item.Collection.Type != "" && !p.scan.Stored:
+		item.Value = nil
+	case m.Paged != nil:
+		if item.Value, p.err = p.appendString(nil, m.Paged); p.err != nil {
+			return false
+		}
+	}
+	if m.ExpiresAt != 0 {
+		item.TTL, item.Deadline = p.view.reader.TTL(m), int64(m.ExpiresAt+p.wallOffset)
+	}
+	p.yield(item)
+	p.size += len(key) + len(item.Value)
+	return p.size < p.view.limits.ScanBytesMax
 }
 
 // Snapshot is a scan whose pages all show one point in time. That point was confirmed when the snapshot was opened, so
@@ -180,7 +204,9 @@ func (c *Call) OpenSnapshot(ctx context.Context, q Scan) (*Snapshot, error) {
 // Next passes the next page to yield, as Call.Scan does. Errors: ErrSnapshotExpired, store.ErrViewBroken.
 func (s *Snapshot) Next(limit uint32, yield func(Item)) (Page, error) {
 	limits := &s.call.cfg.Limits
-	more, err := s.frozen.Scan(limits.pageItems(limit), limits.visitor(&s.view, &s.scan, yield))
+	p := newPager(&s.view, &s.scan, yield)
+	p.appendString = s.frozen.AppendString // it fails only if the scan does
+	more, err := s.frozen.Scan(limits.pageItems(limit), p.visit)
 	return Page{More: more, State: s.state}, snapshotError(err)
 }
 

@@ -77,7 +77,8 @@ func (c *Call) OpenWatch(id shard.ID, address string) (*WatchStream, error) {
 	if err != nil {
 		return nil, err
 	}
-	stream, err := c.cfg.Watches.Open(id, to.replica, watch.Client{Address: address, Map: c.newestMap})
+	stream, err := c.cfg.Watches.Open(id, to.replica,
+		watch.Client{Address: address, Map: c.newestMap, ValueBytesMax: c.cfg.Limits.Sizes.ValueBytesMax})
 	if err != nil {
 		return nil, err
 	}

@@ -84,11 +84,15 @@ func (w *watch) formOf(c *store.Change) form {
 		return form(store.PartValue)
 	case w.events && shard.KindOf(c.Key) != shard.KindEvent:
 		return formEvent | form(w.parts&store.PartValue)
-	case c.Typed && !w.stored:
+	case c.Typed && c.Type != store.TypeString && !w.stored:
 		return form(w.parts &^ store.PartValue)
 	}
 	return form(w.parts)
 }
+
+// needsWhole reports whether a change has heads of paged strings that the watch must get as values. Those are put
+// together only when they are sent, so they cost neither the writer nor the backlog.
+func (w *watch) needsWhole(q *queuedChange) bool { return !w.stored && q.HasPagedString() }
 
 // copyOf takes a change out of the history. Errors: store.ErrCompacted.
 func (h *hub) copyOf(c *store.Change, f form) (_ *queuedChange, err error) {
@@ -138,7 +142,9 @@ func (h *hub) take(w *watch, bytes int64, to []*queuedChange) (_ []*queuedChange
 	defer h.mu.Unlock()
 	b, n := &w.backlog, 0
 	for ; n < min(len(b.changes), turnChanges) && (n == 0 || bytes > 0); n++ {
-		bytes -= b.changes[n].cost()
+		if bytes -= b.changes[n].cost(); w.needsWhole(b.changes[n]) {
+			bytes = 0 // its size is not known yet
+		}
 		b.bytes -= int64(b.changes[n].size())
 	}
 	to = append(to, b.changes[:n]...)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -391,6 +392,15 @@ func (s *Stream) turn(sink Sink, w *watch) {
 		if q.Kind == store.ChangeMarker && !w.markers {
 			s.hub.compact(w, ErrSlotsMoved)
 			break
+		}
+		if w.needsWhole(q) {
+			whole, err := s.hub.changes.Whole(q.Change, s.client.ValueBytesMax)
+			if err != nil {
+				s.hub.compact(w, fmt.Errorf("%w: a large string has changed too much since; read faster, "+
+					"watch no values, or raise the node's --watch-history-bytes", err))
+				break
+			}
+			q = &queuedChange{Change: whole}
 		}
 		sink.Change(w.number, &q.Change)
 		s.hubs.changes.Add(1)

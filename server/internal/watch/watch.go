@@ -104,6 +104,8 @@ type Client struct {
 	Address string
 	// Map returns the newest map that it could fetch from this node.
 	Map func() *shard.Map
+	// ValueBytesMax bounds the paged strings that it gets as values.
+	ValueBytesMax int
 }
 
 // Source is a shard's replica on this node.

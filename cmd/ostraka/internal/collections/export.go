@@ -102,12 +102,15 @@ func (e *Exporter) keys(ctx context.Context, db int, names []resp.Value) error {
 		}
 		answers, names = answers[:0], names[1:]
 		switch {
+		case len(v.Bytes) > valueBytesMax, errors.Is(v.Err(), redis.ErrReplyTooLarge):
+			r.Type = typeString
+			return e.Collection(ctx, r)
 		case v.Kind == resp.KindBulk:
 			r.Type, r.Value = "", v.Bytes
 			return e.Write(r)
 		case redis.TypeNamed(r.Type) != nil:
 			return e.Collection(ctx, r)
-		case r.Type == "string" && !v.IsNull():
+		case r.Type == typeString && !v.IsNull():
 			return v.Err()
 		}
 		return nil // it has gone
@@ -136,6 +139,9 @@ func (e *Exporter) each(ctx context.Context, db int, slot shard.Slot, commands [
 // Collection exports the collection that a head record describes. If its Length is 0, that is looked up.
 func (e *Exporter) Collection(ctx context.Context, head records.Record) error {
 	typ := redis.TypeNamed(head.Type)
+	if head.Type == typeString {
+		typ = longString
+	}
 	if typ == nil {
 		return fmt.Errorf("this build cannot export the type %q", head.Type)
 	}
@@ -165,7 +171,7 @@ func (e *Exporter) Collection(ctx context.Context, head records.Record) error {
 type reader struct {
 	*Exporter
 	head records.Record
-	// pages counts the requests for members, and written the elements of a list.
+	// pages counts the requests for members, and written the elements of a list or the bytes of a string.
 	pages   int
 	written int64
 }

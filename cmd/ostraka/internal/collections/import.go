@@ -13,6 +13,7 @@ import (
 const (
 	typeList   = "list"
 	typeStream = "stream"
+	typeString = "string"
 )
 
 // family says how one type of collection is read and written.
@@ -29,6 +30,7 @@ var families = map[string]*family{
 	"zset":     {nil, (*commands).addSortedSet},
 	typeList:   {(*reader).readList, (*commands).addList},
 	typeStream: {(*reader).readStream, (*commands).addStream},
+	typeString: {(*reader).readString, (*commands).addString},
 }
 
 // Commands returns the encoded commands that write a record, and their number. A key's records must be written in

@@ -32,7 +32,9 @@ import (
 const (
 	// stringBytesMax is the highest value limit that a cluster can have. Below it, the cluster decides.
 	stringBytesMax = 64 << 20
-	bufferBytes    = 64 << 10
+	// setBytesMax is the default value limit. A longer string is sent in parts.
+	setBytesMax = 8 << 20
+	bufferBytes = 64 << 10
 	// headerBytes is enough to tell a file's format.
 	headerBytes = 32
 	// What is sent and not yet acknowledged is at most flightBytesMax in requestsMax requests.
@@ -40,7 +42,7 @@ const (
 	requestsMax    = 256
 )
 
-var limits = rdb.Limits{StringBytesMax: stringBytesMax, UnusedFieldTTLs: true}
+var limits = rdb.Limits{StringBytesMax: stringBytesMax, SetBytesMax: setBytesMax, UnusedFieldTTLs: true}
 
 // Target is the cluster: a *client.Client.
 type Target interface {

@@ -263,6 +263,10 @@ func (r reader) Get(key, dst []byte) ([]byte, store.Meta, bool, error) {
 	return value, m, ok, nil
 }
 
+func (r reader) AppendString(dst []byte, p *store.PagedString) ([]byte, error) {
+	return r.store.AppendString(dst, p)
+}
+
 func (r reader) TTL(m store.Meta) time.Duration {
 	if m.ExpiresAt == 0 {
 		return 0
