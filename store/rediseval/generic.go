@@ -151,7 +151,8 @@ func memoryUsage(c *call) error {
 		}
 	}
 	if k := c.key(c.args[2]); k.exists {
-		c.out.Int(k.bytes())
+		g, _ := k.garbage()
+		c.out.Int(k.bytes() + g.Bytes)
 	} else {
 		c.out.Null()
 	}

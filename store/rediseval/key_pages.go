@@ -30,7 +30,9 @@ func (p *pages) EditPage(n uint32) []byte {
 
 func (p *pages) PutPage(n uint32, data []byte) {
 	p.pages.Bytes -= int64(len(p.Page(n)))
-	p.put(n, data)
+	if p.put(n, data); p.pages.Bytes < 0 {
+		(*key)(p).correctBytes()
+	}
 }
 
 func (p *pages) NewPage(data []byte) uint32 {
@@ -43,6 +45,7 @@ func (p *pages) NewPage(data []byte) uint32 {
 	}
 	p.run.surcharge(2 * writeSurcharge)
 	p.put(p.pages.Next-1, data)
+	(*key)(p).correctBytes()
 	return p.pages.Next - 1
 }
 
@@ -56,6 +59,7 @@ func (p *pages) DeletePage(n uint32) {
 	(*key)(p).mayWrite()
 	p.pages.Bytes -= int64(len(p.Page(n)))
 	p.run.tx.Delete(uint16(p.slot), p.keyOf(n))
+	(*key)(p).correctBytes()
 }
 
 func (p *pages) Alloc(size int) []byte {

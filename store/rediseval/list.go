@@ -103,8 +103,8 @@ func ltrim(c *call) error {
 	}
 	// A list that loses everything is deleted whole, and its pages are freed in the background.
 	if kept.size() > 0 {
-		k.tree.DeleteRange(kept.to, k.tree.Len())
-		k.tree.DeleteRange(0, kept.from)
+		k.removeRange(kept.to, k.tree.Len())
+		k.removeRange(0, kept.from)
 	}
 	if k.exists {
 		c.saveChange(k, kept.size(), 'l', "ltrim")
@@ -190,17 +190,40 @@ func lrem(c *call) error {
 	if count >= 0 {
 		slices.Reverse(positions)
 	}
-	// From the end, so that the other positions stay valid, and each run of neighbors at once.
+	if c.level < bulkLevel {
+		removeRuns(k, positions)
+	} else {
+		removeMatches(k, positions, c.args[3])
+	}
+	c.saveChange(k, k.tree.Len(), 'l', "lrem")
+	return nil
+}
+
+// removeRuns removes the elements at descending positions, each run of neighbors at once.
+func removeRuns(k *key, positions []int) {
 	for len(positions) > 0 {
 		run := 1
 		for run < len(positions) && positions[run] == positions[0]-run {
 			run++
 		}
-		k.tree.DeleteRange(positions[run-1], positions[0]+1)
+		k.removeRange(positions[run-1], positions[0]+1)
 		positions = positions[run:]
 	}
-	c.saveChange(k, k.tree.Len(), 'l', "lrem")
-	return nil
+}
+
+// removeMatches removes the consecutive matches of an element that are at descending positions. It goes a leaf at a
+// time, until the rest is contiguous.
+func removeMatches(k *key, positions []int, element []byte) {
+	for gone := 0; gone < len(positions); {
+		left := len(positions) - gone
+		from, to := positions[left-1]-gone, positions[0]+1-gone
+		if to-from == left {
+			k.removeRange(from, to)
+			return
+		}
+		deleted, _ := k.tree.DeleteInLeaf(from, to, func(_, other []byte) bool { return bytes.Equal(other, element) })
+		gone += deleted
+	}
 }
 
 func lpos(c *call) error {

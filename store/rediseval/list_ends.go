@@ -68,7 +68,7 @@ func (e listEnd) take(c *call, k *key, count int64, inArray bool) {
 		c.replyElement(element)
 	}
 	if taken.size() > 0 {
-		k.tree.DeleteRange(taken.from, taken.to)
+		k.removeRange(taken.from, taken.to)
 		c.saveChange(k, k.tree.Len(), 'l', e.event("lpop", "rpop"))
 	}
 }

@@ -19,7 +19,8 @@ import (
 //	| 0 | hashed key |       | score |     the index, which only layoutHashed has
 //	| score | member |       empty         the order; a score never begins with 0
 //
-// The order comes last, so that rising scores, such as times, fill their pages.
+// The order comes last, so that rising scores, such as times, fill their pages. The index may have stale entries: see
+// sortedset_removal.go.
 type sortedSet struct{ *key }
 
 type scoredMember struct {
@@ -39,7 +40,7 @@ func (z sortedSet) indexed() bool { return z.layout() == layoutHashed }
 // base returns the position in the tree at which the order begins.
 func (z sortedSet) base() int {
 	if z.indexed() {
-		return z.tree.Len() / 2
+		return (z.tree.Len() + z.stale().entries) / 2
 	}
 	return 0
 }
@@ -66,8 +67,11 @@ func (z sortedSet) score(member []byte) (score float64, found bool) {
 	if z.indexed() {
 		var buffer [keyBufferBytes]byte
 		value, found := z.tree.Get(appendIndexKey(buffer[:0], member))
+		if !found || z.isStale(member, value) {
+			return 0, false
+		}
 		_, score = cutScore(value)
-		return score, found
+		return score, true
 	}
 	z.run.spend(passWork * z.size())
 	z.run.surcharge(passWork / 2 * z.size())
@@ -87,7 +91,9 @@ func (z sortedSet) add(member []byte, score float64) {
 	if !z.indexed() && (z.size() >= listedMembersMax || len(member) > listedBytesMax) {
 		z.buildIndex(z.members())
 	}
-	z.write(member, score)
+	if z.write(member, score) {
+		z.addStale(-1, 0)
+	}
 }
 
 func (z sortedSet) rescore(member []byte, old, score float64) {
@@ -96,13 +102,15 @@ func (z sortedSet) rescore(member []byte, old, score float64) {
 	z.write(member, score)
 }
 
-func (z sortedSet) write(member []byte, score float64) {
+// write reports whether the index had an entry for the member.
+func (z sortedSet) write(member []byte, score float64) (replaced bool) {
 	var keyBuffer, indexBuffer [keyBufferBytes]byte
 	key := appendOrderKey(keyBuffer[:0], score, member)
 	z.tree.Put(key, nil)
 	if z.indexed() {
-		z.tree.Put(appendIndexKey(indexBuffer[:0], member), key[:len(key)-len(member)])
+		_, replaced = z.tree.Put(appendIndexKey(indexBuffer[:0], member), key[:len(key)-len(member)])
 	}
+	return replaced
 }
 
 func (z sortedSet) remove(member []byte) {
@@ -118,23 +126,6 @@ func (z sortedSet) unindex(member []byte) {
 		var buffer [keyBufferBytes]byte
 		z.tree.Delete(appendIndexKey(buffer[:0], member))
 	}
-}
-
-// removeRanks removes the members of a span, and saves the set if that changes it.
-func (z sortedSet) removeRanks(c *call, s span, event string) {
-	if s.size() == 0 {
-		return
-	}
-	left := z.size() - s.size()
-	// A set that loses everything is deleted whole, and its pages are freed in the background.
-	if left > 0 {
-		removed, base := c.collect(z.ranked(s, false)), z.base()
-		z.tree.DeleteRange(base+s.from, base+s.to)
-		for _, m := range removed {
-			z.unindex(m.member)
-		}
-	}
-	c.saveChange(z.key, left, 'z', event)
 }
 
 // rank returns how many members sort before this score and member.
@@ -205,6 +196,11 @@ func (z sortedSet) fill(members []scoredMember) {
 		z.buildIndex(eachScoredMember(members))
 	}
 	sortScoredMembers(members)
+	z.fillOrder(members)
+}
+
+// fillOrder puts sorted members in an empty order.
+func (z sortedSet) fillOrder(members []scoredMember) {
 	z.tree.InsertAll(z.tree.Len(), func(yield func(key, value []byte) bool) {
 		var key []byte
 		for _, m := range members {
@@ -225,7 +221,7 @@ func (z sortedSet) scan(s *memberScan) {
 		return
 	}
 	s.hashed(z.key, scoreIndexPrefix, func(member, value []byte) {
-		if !s.add(member) {
+		if z.isStale(member, value) || !s.add(member) {
 			return
 		}
 		// Here alone, Redis prints 17 digits.

@@ -119,7 +119,7 @@ func (o zaddOptions) apply(c *call, members []scoredMember) error {
 		c.out.Int(added)
 	}
 	if changed > 0 {
-		c.saveChange(z.key, z.size(), 'z', event)
+		z.saveChange(c, int(added), event)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func zrem(c *call) error {
 	}
 	c.out.Int(int64(before - z.size()))
 	if z.size() < before {
-		c.saveChange(z.key, z.size(), 'z', "zrem")
+		z.saveChange(c, 0, "zrem")
 	}
 	return nil
 }

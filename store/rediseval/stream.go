@@ -154,7 +154,7 @@ func (s *stream) ids(p streamSpan) []streamID {
 
 func (s *stream) remove(p streamSpan) {
 	if p.len() > 0 {
-		s.k.tree.DeleteRange(p.from, p.to)
+		s.k.removeRange(p.from, p.to)
 	}
 }
 

@@ -1,6 +1,7 @@
 package rediseval
 
 import (
+	"bytes"
 	"fmt"
 	"iter"
 	"slices"
@@ -161,6 +162,33 @@ func (g *streamGroup) deletePending(id streamID) bool {
 		g.s.k.tree.Delete(id.appendKey(g.ownedPrefix(decodePendingEntry(id, old).owner)))
 	}
 	return ok
+}
+
+// deleteOwned removes a consumer's pending entries, and returns their number. Among the group's they are removed a leaf
+// at a time, until the rest is contiguous.
+func (g *streamGroup) deleteOwned(consumer []byte) int {
+	s, owned := g.s, g.ownedSpan(consumer)
+	if s.c.level < bulkLevel {
+		for _, id := range s.ids(owned) {
+			g.deletePending(id)
+		}
+		return owned.len()
+	}
+	for left := owned; left.len() > 0; { // these ranks stay valid, because the group's entries sort after them
+		among := s.between(g.prefix(streamPendingPrefix), s.idAt(left.from), s.idAt(left.to-1))
+		if among.len() == left.len() {
+			s.remove(among)
+			break
+		}
+		deleted, _ := s.k.tree.DeleteInLeaf(among.from, among.to, func(_, record []byte) bool {
+			return bytes.Equal(decodePendingEntry(streamID{}, record).owner, consumer)
+		})
+		if left.from += deleted; deleted == 0 {
+			s.c.abort(errDamaged)
+		}
+	}
+	s.remove(owned)
+	return owned.len()
 }
 
 // advance moves the group on to the next entry, which has the given id.
@@ -337,14 +365,11 @@ func xgroupDelConsumer(c *call) error {
 	if err != nil {
 		return err
 	}
-	owned := a.s.ids(a.g.ownedSpan(c.args[4]))
-	for _, id := range owned {
-		a.g.deletePending(id)
-	}
+	owned := a.g.deleteOwned(c.args[4])
 	if _, ok := a.s.k.tree.Delete(a.g.consumerKey(c.args[4])); ok {
 		a.s.save()
 		a.s.notify("xgroup-delconsumer")
 	}
-	c.out.Int(int64(len(owned)))
+	c.out.Int(int64(owned))
 	return nil
 }

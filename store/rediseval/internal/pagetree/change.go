@@ -63,17 +63,64 @@ func (t *Tree) SetAt(i int, value []byte) {
 }
 
 // DeleteRange removes the entries at positions [from, to). It does not read the leaves that it removes whole.
-func (t *Tree) DeleteRange(from, to int) {
+func (t *Tree) DeleteRange(from, to int) { t.deleteRange(from, to, t.free) }
+
+// CutRange is DeleteRange in O(log n). It leaves the subtrees that it removes whole for the caller to free, and returns
+// the numbers of their roots, which are interior pages, and how many entries are under them.
+func (t *Tree) CutRange(from, to int) (roots []uint32, entries int) {
+	t.deleteRange(from, to, func(p page, value []byte) {
+		if p.level() <= 1 {
+			t.free(p, value)
+			return
+		}
+		roots, entries = append(roots, link(value).number()), entries+link(value).count()
+	})
+	return roots, entries
+}
+
+// Free deletes the pages of subtrees that CutRange has returned.
+func (t *Tree) Free(roots []uint32) {
+	for _, n := range roots {
+		t.freeChildren(t.pages.Page(n))
+		t.pages.DeletePage(n)
+	}
+}
+
+// DeleteInLeaf removes the entries at positions [from, to) for which drop returns true, but stops at the end of the
+// first leaf, which it copies once. The range must not be empty. drop may read the tree.
+func (t *Tree) DeleteInLeaf(from, to int, drop func(key, value []byte) bool) (deleted, kept int) {
+	t.checkRange(from, from+1)
+	var steps [depthTypical]step
+	path := t.seekRank(steps[:0], from)
+	leaf, at := path.last().page, path.last().at
+	left := append(t.pages.Alloc(len(leaf))[:0], leaf[:at]...)
+	for at < len(leaf) && from+deleted+kept < to {
+		key, value, next := leaf.entry(at)
+		if drop(key, value) {
+			deleted++
+		} else {
+			left, kept = append(left, leaf[at:next]...), kept+1
+		}
+		at = next
+	}
+	if deleted > 0 {
+		t.update(path, append(left, leaf[at:]...), -deleted, inMiddle)
+	}
+	return deleted, kept
+}
+
+// deleteRange calls free for each entry that it takes out of a page.
+func (t *Tree) deleteRange(from, to int, free func(p page, value []byte)) {
 	t.checkRange(from, to)
 	var steps [depthTypical]step
 	for from < to {
-		to -= t.deleteRun(t.seekRank(steps[:0], from), to-from)
+		to -= t.deleteRun(t.seekRank(steps[:0], from), to-from, free)
 	}
 }
 
 // deleteRun removes up to limit leaf entries from the end of path on, as a run of entries of the highest page that
 // has such a run. It returns how many leaf entries that was.
-func (t *Tree) deleteRun(path path, limit int) (deleted int) {
+func (t *Tree) deleteRun(path path, limit int, free func(p page, value []byte)) (deleted int) {
 	for depth, s := range path {
 		end := s.at
 		for s.skip == 0 && end < len(s.page) {
@@ -82,7 +129,7 @@ func (t *Tree) deleteRun(path path, limit int) (deleted int) {
 			if weight > limit-deleted {
 				break
 			}
-			t.free(s.page, value)
+			free(s.page, value)
 			deleted, end = deleted+weight, next
 		}
 		if deleted > 0 {
@@ -99,14 +146,17 @@ func (t *Tree) free(p page, value []byte) {
 		return
 	}
 	if p.level() > 1 {
-		child := t.child(p, value)
-		for at := headerBytes; at < len(child); {
-			_, below, next := child.entry(at)
-			t.free(child, below)
-			at = next
-		}
+		t.freeChildren(t.child(p, value))
 	}
 	t.pages.DeletePage(link(value).number())
+}
+
+func (t *Tree) freeChildren(p page) {
+	for at := headerBytes; at < len(p); {
+		_, value, next := p.entry(at)
+		t.free(p, value)
+		at = next
+	}
 }
 
 func (t *Tree) insert(path path, rank int, key, value []byte) {

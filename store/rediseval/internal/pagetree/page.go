@@ -33,6 +33,8 @@ var ErrDamaged = errors.New("pagetree: damaged page")
 // every key under the previous link, and not above any key under its own. The first separator is ignored.
 //
 // There is no table of offsets. A page is short enough to be read from its start.
+//
+// The store reads links too, to free a store.Garbage.
 type page []byte
 
 func (p page) level() byte { return p[0] }
