@@ -38,7 +38,7 @@ const (
 	keepDeadline = -1
 	// keyWork is what looking up a key or a page costs.
 	keyWork = 256
-	// copyWork is what copying a byte of a collection costs. No more can be paid for than a transaction may write.
+	// copyWork is what copying a byte of a collection costs. See copyWorkMax.
 	copyWork = 8
 	// farDeadline and later ones are stored without the offset, which could make them overflow.
 	farDeadline = 1 << 62

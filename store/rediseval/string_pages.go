@@ -153,8 +153,8 @@ func (k *key) takePagedString(from *key, deadline int64) {
 	k.write(deadline)
 }
 
-// copyPagesTo is copyTo for a paged string.
-func (k *key) copyPagesTo(dst *key) {
+// rewriteString is rewrite for a paged string.
+func (k *key) rewriteString(dst *key) {
 	k.run.spend(int(k.pages.Bytes) * copyWork)
 	draft, offset := dst.newPagedString(k.stringLength()), 0
 	for part := range k.stringParts(0, k.stringLength()) {
@@ -165,17 +165,6 @@ func (k *key) copyPagesTo(dst *key) {
 	}
 	dst.delete()
 	dst.takePagedString(draft, k.deadline())
-}
-
-// movePagesTo is moveTo for a paged string.
-func (k *key) movePagesTo(dst *key) {
-	if k.slot == dst.slot {
-		dst.delete()
-		dst.takePagedString(k, k.deadline())
-	} else {
-		k.copyPagesTo(dst)
-	}
-	k.delete()
 }
 
 // pageAt returns the page that holds an offset.
