@@ -138,6 +138,7 @@ func (c *Client) query(ctx context.Context, slot shard.Slot, p *redis.Program,
 	m := &spare.message
 	m.op.Op, m.queryKind.Query = &m.queryKind, &m.query
 	m.query.Key, m.query.Program, m.query.Level = shard.SlotKey(slot), p.Append(m.small[:0]), o.level
+	m.query.ReplyBytesMax = o.replyBytesMax
 	result, err := spare.call.runRead(ctx, c, &Op{operation: queryOp, key: m.query.Key,
 		otherBytes: len(m.query.Program), message: &m.op, header: &m.query.Header}, o, demand)
 	return result.GetQuery(), err

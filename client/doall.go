@@ -43,6 +43,10 @@ type DoOptions struct {
 	// OrderPerKey sends the commands for different shards in parallel. Only commands that name a common key are sure to
 	// take effect in order. The replies keep their order.
 	OrderPerKey bool
+	// Parts lifts the limit of 64 MiB from the replies to reads of one shard, and to KEYS, outside of atomic programs and
+	// scripts. It gets a large reply part by part, in its turn and on the caller's goroutine. reply is then called with
+	// no bytes, or with an error if the parts are incomplete.
+	Parts func(part []byte)
 }
 
 // DoAllWith is [Client.DoAll] with options.
@@ -74,6 +78,8 @@ type sequence struct {
 	// escalated sends the next request to the coordinator, because a cheaper path has failed.
 	escalated bool
 	moving    moveWait
+	// size is what is known about the next reply.
+	size replySize
 	// args is the command that was decoded last.
 	args    [][]byte
 	fewArgs [8][]byte
@@ -96,6 +102,9 @@ func (s *sequence) advance(ctx context.Context, reply func([]byte, error)) {
 
 // step answers at least one command, unless it has to be tried again. An error is that of all remaining commands.
 func (s *sequence) step(ctx context.Context, reply func([]byte, error)) error {
+	if s.size == streamed {
+		return s.stepStream(ctx, reply)
+	}
 	m := s.c.Map()
 	g := s.nextGroup(m)
 	switch {
@@ -113,11 +122,13 @@ func (s *sequence) step(ctx context.Context, reply func([]byte, error)) error {
 		s.countMax, s.escalated = 1, false
 		return nil
 	case err != nil:
-		s.rest = s.rest[g.bytes:]
+		s.rest, s.size = s.rest[g.bytes:], presumedSmall
 		for range g.count {
 			reply(nil, err)
 		}
 		return errorOfLater(err)
+	case a.abort == ostrakapb.Abort_ABORT_REPLY_TOO_LARGE && s.retriesLarge(g):
+		return nil
 	case g.path == viaCoordinator && a.tooLarge() && s.nextSplits():
 		return s.stepApart(ctx, reply)
 	case g.path != viaCoordinator && a.abort == ostrakapb.Abort_ABORT_CROSS_SHARD && s.retriesCommand(ctx):
@@ -163,11 +174,15 @@ func (s *sequence) skip() { _, s.rest, _ = s.decode(s.rest) }
 // send runs a group, and returns the replies to its first commands.
 func (s *sequence) send(ctx context.Context, g group) (programAnswer, error) {
 	if g.path == readTwice {
-		return s.readTwice(ctx)
+		return s.readTwice(ctx, g)
 	}
 	s.program.Mode = 0
 	if s.across && (s.program.Atomic || g.flags&redis.Script != 0) {
 		s.program.Mode = redis.WholeKeyspace | redis.NeedsScripts
+	}
+	if g.count > 1 && g.reads && (g.flags&redis.Write != 0 || g.path == viaCoordinator) &&
+		s.c.FormatLevel() >= redis.ModesLevel {
+		s.program.Mode |= redis.ShortReads
 	}
 	if g.path == viaCoordinator {
 		g.slot, s.program.Mode = redis.HomeSlot, s.program.Mode|redis.Spanning
@@ -181,15 +196,22 @@ func (s *sequence) send(ctx context.Context, g group) (programAnswer, error) {
 
 // request sends s.program as it is.
 func (s *sequence) request(ctx context.Context, g group) (programAnswer, error) {
-	o := &plainRead
-	if s.options.Stale {
-		o = &readOptions{level: ostrakapb.ReadLevel_READ_LEVEL_STALE}
+	o := &readOptions{level: s.readLevel()}
+	if s.mayStream(g) {
+		o.replyBytesMax = unstreamedBytesMax
 	}
 	a, err := s.c.runOrQuery(ctx, g.slot, &s.program, g.flags, o)
 	if g.flags&redis.Write == 0 && errors.Is(err, ErrOutcomeUnknown) { // the coordinator takes reads as writes
 		err = fmt.Errorf("%w: %v", ErrUnavailable, err)
 	}
 	return a, err
+}
+
+func (s *sequence) readLevel() ostrakapb.ReadLevel {
+	if s.options.Stale {
+		return ostrakapb.ReadLevel_READ_LEVEL_STALE
+	}
+	return plainRead.level
 }
 
 // upgradeCheckMax is how long a CROSSSLOT reply waits for the nodes to tell their format level.
@@ -223,7 +245,7 @@ func (s *sequence) deliver(g group, replies []byte, reply func([]byte, error)) e
 		}
 		replies = rest
 		s.args, s.rest, _ = resp.CutCommand(s.rest, s.args)
-		s.moving.attempts, s.escalated = 0, false
+		s.moving.attempts, s.escalated, s.size = 0, false, presumedSmall
 		reply(raw, nil)
 	}
 	return nil
@@ -296,6 +318,8 @@ func (s *sequence) doApart(ctx context.Context) ([]byte, error) {
 		return replyTo(err)
 	case c.Is(redis.PerKey):
 		return s.splitByKey(ctx, c)
+	case c.Merge == redis.MergeConcat && s.options.Parts != nil:
+		return s.streamAll(ctx, c)
 	}
 	return s.askAll(ctx, c)
 }

@@ -37,6 +37,8 @@ type group struct {
 	slot         shard.Slot
 	count, bytes int
 	flags        redis.Flags
+	// reads means that one of the commands does not write.
+	reads bool
 	// These are set only for an atomic program.
 	computesKeys, flushesScripts bool
 }
@@ -44,6 +46,7 @@ type group struct {
 // add appends a command, which ends at a position of the sequence's rest.
 func (g *group) add(c *redis.Command, end int) {
 	g.count, g.bytes, g.flags = g.count+1, end, g.flags|c.Flags
+	g.reads = g.reads || !c.Is(redis.Write)
 }
 
 // nextGroup puts the next commands that can share a request into s.program. There are none if the first is invalid, or

@@ -19,13 +19,19 @@ type laneAnswer struct {
 	err error
 }
 
+func (l *lane) keep(raw []byte, err error) { l.answers = append(l.answers, laneAnswer{raw, err}) }
+
 // runLanes is step for a group whose commands each need one shard. A lane makes its next request only when all its
 // replies have been passed on, so memory holds those of one request for each shard.
 func (s *sequence) runLanes(ctx context.Context, m *shard.Map, g group, reply func([]byte, error)) (later error) {
 	lanes, laneOf := s.divide(m, g)
 	for _, l := range laneOf {
-		if len(l.answers) == 0 {
-			refill(ctx, lanes)
+		for len(l.answers) == 0 {
+			if l.size == streamed { // its parts cannot wait in memory, so it has waited for its turn
+				l.advance(ctx, l.keep)
+			} else {
+				refill(ctx, lanes)
+			}
 		}
 		a := l.answers[0]
 		l.answers, later = l.answers[1:], cmp.Or(later, errorOfLater(a.err))
@@ -63,8 +69,8 @@ func refill(ctx context.Context, lanes map[shard.ID]*lane) {
 		}
 	}
 	eachPart(len(empty), func(i int) error {
-		for l := empty[i]; len(l.answers) == 0; {
-			l.advance(ctx, func(raw []byte, err error) { l.answers = append(l.answers, laneAnswer{raw, err}) })
+		for l := empty[i]; len(l.answers) == 0 && l.size != streamed; {
+			l.advance(ctx, l.keep)
 		}
 		return nil
 	})

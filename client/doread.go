@@ -36,6 +36,7 @@ type readPart struct {
 	// keys are the arguments of KEYSTAMPS, with its name.
 	keys     [][]byte
 	commands []byte
+	options  readOptions
 	// The first pass sets these. replies holds those that have not been merged yet.
 	stamps, replies []byte
 }
@@ -50,9 +51,14 @@ type readPiece struct {
 }
 
 // readTwice runs the commands of s.program at one moment, or fails with errReadChanged.
-func (s *sequence) readTwice(ctx context.Context) (programAnswer, error) {
+func (s *sequence) readTwice(ctx context.Context, g group) (programAnswer, error) {
 	rt := s.c.routes.Load()
 	plan := s.planRead(rt.m)
+	if g.count > 1 { // if the replies are large, each command is sent by itself
+		for _, part := range plan.parts {
+			part.options.replyBytesMax = unstreamedBytesMax
+		}
+	}
 	for _, pass := range []func(context.Context, *readPart) error{s.readValues, s.checkStamps} {
 		for _, err := range eachPart(len(plan.parts), func(i int) error { return pass(ctx, plan.parts[i]) }) {
 			switch {
@@ -130,7 +136,7 @@ func (s *sequence) checkStamps(ctx context.Context, part *readPart) error {
 func (s *sequence) readStamped(ctx context.Context, part *readPart, commands []byte) (stamps, replies []byte, _ error) {
 	p := redis.Program{Database: s.program.Database, Protocol: s.program.Protocol, Atomic: true,
 		Commands: append(resp.AppendCommand(nil, part.keys...), commands...)}
-	r, err := s.c.query(ctx, part.slot, &p, &plainRead)
+	r, err := s.c.query(ctx, part.slot, &p, &part.options)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -186,6 +186,15 @@ func broadcastSlots(m *shard.Map, db int, c *redis.Command) (slots []shard.Slot)
 	return slots
 }
 
+// wantedSlots is broadcastSlots under DoOptions.Shards.
+func (s *sequence) wantedSlots(m *shard.Map, c *redis.Command) []shard.Slot {
+	slots := broadcastSlots(m, s.program.Database, c)
+	if wanted := s.options.Shards; wanted != nil && c.Is(redis.Keyspace) {
+		slots = slices.DeleteFunc(slots, func(slot shard.Slot) bool { return !wanted(m.ShardOf(slot)) })
+	}
+	return slots
+}
+
 // askAll runs a command on every shard that it concerns. A shard refuses a request by a map that lacks one of its
 // moves, and the client then fetches the map. So if the map has no new move afterwards, each slot was covered once.
 // Otherwise the command is repeated, which is harmless for all of them.
@@ -193,10 +202,7 @@ func (s *sequence) askAll(ctx context.Context, c *redis.Command) ([]byte, error)
 	var outcome splitOutcome
 	for moving := new(moveWait); ; {
 		rt := s.c.routes.Load()
-		slots := broadcastSlots(rt.m, s.program.Database, c)
-		if wanted := s.options.Shards; wanted != nil && c.Is(redis.Keyspace) {
-			slots = slices.DeleteFunc(slots, func(slot shard.Slot) bool { return !wanted(rt.m.ShardOf(slot)) })
-		}
+		slots := s.wantedSlots(rt.m, c)
 		if len(slots) == 0 {
 			return s.encode(merges[c.Merge].none), nil
 		}

@@ -23,6 +23,8 @@ type readOptions struct {
 	maxAge time.Duration
 	seen   ReadToken
 	strict bool
+	// replyBytesMax lowers the limit of a query's replies.
+	replyBytesMax uint32
 }
 
 func (o *readOptions) stale() bool { return o.level == ostrakapb.ReadLevel_READ_LEVEL_STALE }

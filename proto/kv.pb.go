@@ -2108,8 +2108,10 @@ type QueryRequest struct {
 	AtLeastVersion uint64    `protobuf:"varint,5,opt,name=at_least_version,json=atLeastVersion,proto3" json:"at_least_version,omitempty"`
 	AtLeastIndex   uint64    `protobuf:"varint,6,opt,name=at_least_index,json=atLeastIndex,proto3" json:"at_least_index,omitempty"`
 	MaxAgeUs       int64     `protobuf:"varint,7,opt,name=max_age_us,json=maxAgeUs,proto3" json:"max_age_us,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Lowers the node's limit on the replies of Query, for a caller that fetches larger ones with Replies.Stream.
+	ReplyBytesMax uint32 `protobuf:"varint,8,opt,name=reply_bytes_max,json=replyBytesMax,proto3" json:"reply_bytes_max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueryRequest) Reset() {
@@ -2191,6 +2193,66 @@ func (x *QueryRequest) GetMaxAgeUs() int64 {
 	return 0
 }
 
+func (x *QueryRequest) GetReplyBytesMax() uint32 {
+	if x != nil {
+		return x.ReplyBytesMax
+	}
+	return 0
+}
+
+type ReplyPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	// The size of the parts that follow.
+	BytesLeft     uint64 `protobuf:"varint,2,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplyPart) Reset() {
+	*x = ReplyPart{}
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplyPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplyPart) ProtoMessage() {}
+
+func (x *ReplyPart) ProtoReflect() protoreflect.Message {
+	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplyPart.ProtoReflect.Descriptor instead.
+func (*ReplyPart) Descriptor() ([]byte, []int) {
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ReplyPart) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ReplyPart) GetBytesLeft() uint64 {
+	if x != nil {
+		return x.BytesLeft
+	}
+	return 0
+}
+
 type QueryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RunResponse.
@@ -2207,7 +2269,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2281,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[28]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2294,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *QueryResponse) GetReplies() []byte {
@@ -2286,7 +2348,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2298,7 +2360,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[29]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2311,7 +2373,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Comparison) GetKey() []byte {
@@ -2399,7 +2461,7 @@ type AtomicRequest struct {
 
 func (x *AtomicRequest) Reset() {
 	*x = AtomicRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2473,7 @@ func (x *AtomicRequest) String() string {
 func (*AtomicRequest) ProtoMessage() {}
 
 func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[30]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2486,7 @@ func (x *AtomicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicRequest.ProtoReflect.Descriptor instead.
 func (*AtomicRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AtomicRequest) GetHeader() *Header {
@@ -2474,7 +2536,7 @@ type AtomicResponse struct {
 
 func (x *AtomicResponse) Reset() {
 	*x = AtomicResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2548,7 @@ func (x *AtomicResponse) String() string {
 func (*AtomicResponse) ProtoMessage() {}
 
 func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[31]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2561,7 @@ func (x *AtomicResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AtomicResponse.ProtoReflect.Descriptor instead.
 func (*AtomicResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AtomicResponse) GetMet() bool {
@@ -2560,7 +2622,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2634,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[32]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2647,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TxnRequest) GetHeader() *Header {
@@ -2634,7 +2696,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2708,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[33]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2721,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TxnResponse) GetMet() bool {
@@ -2730,7 +2792,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +2804,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[34]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +2817,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Op) GetOp() isOp_Op {
@@ -3021,7 +3083,7 @@ type OpResult struct {
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3033,7 +3095,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[35]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3046,7 +3108,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OpResult) GetResult() isOpResult_Result {
@@ -3310,7 +3372,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3322,7 +3384,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[36]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3397,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BatchRequest) GetHeader() *Header {
@@ -3362,7 +3424,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3436,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[37]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3449,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BatchResponse) GetResults() []*OpResult {
@@ -3408,7 +3470,7 @@ type PipelineRequest struct {
 
 func (x *PipelineRequest) Reset() {
 	*x = PipelineRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +3482,7 @@ func (x *PipelineRequest) String() string {
 func (*PipelineRequest) ProtoMessage() {}
 
 func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[38]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +3495,7 @@ func (x *PipelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineRequest.ProtoReflect.Descriptor instead.
 func (*PipelineRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PipelineRequest) GetHeader() *Header {
@@ -3464,7 +3526,7 @@ type PipelineCall struct {
 
 func (x *PipelineCall) Reset() {
 	*x = PipelineCall{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3538,7 @@ func (x *PipelineCall) String() string {
 func (*PipelineCall) ProtoMessage() {}
 
 func (x *PipelineCall) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[39]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3489,7 +3551,7 @@ func (x *PipelineCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineCall.ProtoReflect.Descriptor instead.
 func (*PipelineCall) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{39}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PipelineCall) GetNumber() uint64 {
@@ -3524,7 +3586,7 @@ type PipelineResponse struct {
 
 func (x *PipelineResponse) Reset() {
 	*x = PipelineResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3536,7 +3598,7 @@ func (x *PipelineResponse) String() string {
 func (*PipelineResponse) ProtoMessage() {}
 
 func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[40]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3549,7 +3611,7 @@ func (x *PipelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineResponse.ProtoReflect.Descriptor instead.
 func (*PipelineResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{40}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
@@ -3576,7 +3638,7 @@ type PipelineAnswer struct {
 
 func (x *PipelineAnswer) Reset() {
 	*x = PipelineAnswer{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3650,7 @@ func (x *PipelineAnswer) String() string {
 func (*PipelineAnswer) ProtoMessage() {}
 
 func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[41]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3663,7 @@ func (x *PipelineAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PipelineAnswer.ProtoReflect.Descriptor instead.
 func (*PipelineAnswer) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{41}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PipelineAnswer) GetNumber() uint64 {
@@ -3657,7 +3719,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3669,7 +3731,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[42]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3682,7 +3744,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{42}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ScanRequest) GetHeader() *Header {
@@ -3812,7 +3874,7 @@ type ViewQuery struct {
 
 func (x *ViewQuery) Reset() {
 	*x = ViewQuery{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[43]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3824,7 +3886,7 @@ func (x *ViewQuery) String() string {
 func (*ViewQuery) ProtoMessage() {}
 
 func (x *ViewQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[43]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3837,7 +3899,7 @@ func (x *ViewQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewQuery.ProtoReflect.Descriptor instead.
 func (*ViewQuery) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{43}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ViewQuery) GetKey() []byte {
@@ -3885,7 +3947,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[44]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3897,7 +3959,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[44]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3910,7 +3972,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{44}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Item) GetKey() []byte {
@@ -3981,7 +4043,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_ostraka_v1_kv_proto_msgTypes[45]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4055,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ostraka_v1_kv_proto_msgTypes[45]
+	mi := &file_ostraka_v1_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4068,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{45}
+	return file_ostraka_v1_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -4216,7 +4278,7 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\vRunResponse\x12\x18\n" +
 	"\areplies\x18\x01 \x01(\fR\areplies\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12'\n" +
-	"\x05abort\x18\x03 \x01(\x0e2\x11.ostraka.v1.AbortR\x05abort\"\x81\x02\n" +
+	"\x05abort\x18\x03 \x01(\x0e2\x11.ostraka.v1.AbortR\x05abort\"\xa9\x02\n" +
 	"\fQueryRequest\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.ostraka.v1.HeaderR\x06header\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
@@ -4225,7 +4287,12 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\x10at_least_version\x18\x05 \x01(\x04R\x0eatLeastVersion\x12$\n" +
 	"\x0eat_least_index\x18\x06 \x01(\x04R\fatLeastIndex\x12\x1c\n" +
 	"\n" +
-	"max_age_us\x18\a \x01(\x03R\bmaxAgeUs\"\xab\x01\n" +
+	"max_age_us\x18\a \x01(\x03R\bmaxAgeUs\x12&\n" +
+	"\x0freply_bytes_max\x18\b \x01(\rR\rreplyBytesMax\">\n" +
+	"\tReplyPart\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1d\n" +
+	"\n" +
+	"bytes_left\x18\x02 \x01(\x04R\tbytesLeft\"\xab\x01\n" +
 	"\rQueryResponse\x12\x18\n" +
 	"\areplies\x18\x01 \x01(\fR\areplies\x12!\n" +
 	"\fseen_version\x18\x02 \x01(\x04R\vseenVersion\x12\x1d\n" +
@@ -4396,6 +4463,8 @@ const file_ostraka_v1_kv_proto_rawDesc = "" +
 	"\bCommands\x126\n" +
 	"\x03Run\x12\x16.ostraka.v1.RunRequest\x1a\x17.ostraka.v1.RunResponse\x12<\n" +
 	"\x05Query\x12\x18.ostraka.v1.QueryRequest\x1a\x19.ostraka.v1.QueryResponse2F\n" +
+	"\aReplies\x12;\n" +
+	"\x06Stream\x12\x18.ostraka.v1.QueryRequest\x1a\x15.ostraka.v1.ReplyPart0\x012F\n" +
 	"\fTransactions\x126\n" +
 	"\x03Txn\x12\x16.ostraka.v1.TxnRequest\x1a\x17.ostraka.v1.TxnResponseB/Z-github.com/ostraka-db/ostraka/proto;ostrakapbb\x06proto3"
 
@@ -4412,7 +4481,7 @@ func file_ostraka_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_ostraka_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_ostraka_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_ostraka_v1_kv_proto_goTypes = []any{
 	(ReadLevel)(0),                // 0: ostraka.v1.ReadLevel
 	(Abort)(0),                    // 1: ostraka.v1.Abort
@@ -4444,29 +4513,30 @@ var file_ostraka_v1_kv_proto_goTypes = []any{
 	(*RunRequest)(nil),            // 27: ostraka.v1.RunRequest
 	(*RunResponse)(nil),           // 28: ostraka.v1.RunResponse
 	(*QueryRequest)(nil),          // 29: ostraka.v1.QueryRequest
-	(*QueryResponse)(nil),         // 30: ostraka.v1.QueryResponse
-	(*Comparison)(nil),            // 31: ostraka.v1.Comparison
-	(*AtomicRequest)(nil),         // 32: ostraka.v1.AtomicRequest
-	(*AtomicResponse)(nil),        // 33: ostraka.v1.AtomicResponse
-	(*TxnRequest)(nil),            // 34: ostraka.v1.TxnRequest
-	(*TxnResponse)(nil),           // 35: ostraka.v1.TxnResponse
-	(*Op)(nil),                    // 36: ostraka.v1.Op
-	(*OpResult)(nil),              // 37: ostraka.v1.OpResult
-	(*BatchRequest)(nil),          // 38: ostraka.v1.BatchRequest
-	(*BatchResponse)(nil),         // 39: ostraka.v1.BatchResponse
-	(*PipelineRequest)(nil),       // 40: ostraka.v1.PipelineRequest
-	(*PipelineCall)(nil),          // 41: ostraka.v1.PipelineCall
-	(*PipelineResponse)(nil),      // 42: ostraka.v1.PipelineResponse
-	(*PipelineAnswer)(nil),        // 43: ostraka.v1.PipelineAnswer
-	(*ScanRequest)(nil),           // 44: ostraka.v1.ScanRequest
-	(*ViewQuery)(nil),             // 45: ostraka.v1.ViewQuery
-	(*Item)(nil),                  // 46: ostraka.v1.Item
-	(*ScanResponse)(nil),          // 47: ostraka.v1.ScanResponse
-	(*ErrorDetail)(nil),           // 48: ostraka.v1.ErrorDetail
-	(*PositionRequest)(nil),       // 49: ostraka.v1.PositionRequest
-	(*WatchRequest)(nil),          // 50: ostraka.v1.WatchRequest
-	(*PositionResponse)(nil),      // 51: ostraka.v1.PositionResponse
-	(*WatchResponse)(nil),         // 52: ostraka.v1.WatchResponse
+	(*ReplyPart)(nil),             // 30: ostraka.v1.ReplyPart
+	(*QueryResponse)(nil),         // 31: ostraka.v1.QueryResponse
+	(*Comparison)(nil),            // 32: ostraka.v1.Comparison
+	(*AtomicRequest)(nil),         // 33: ostraka.v1.AtomicRequest
+	(*AtomicResponse)(nil),        // 34: ostraka.v1.AtomicResponse
+	(*TxnRequest)(nil),            // 35: ostraka.v1.TxnRequest
+	(*TxnResponse)(nil),           // 36: ostraka.v1.TxnResponse
+	(*Op)(nil),                    // 37: ostraka.v1.Op
+	(*OpResult)(nil),              // 38: ostraka.v1.OpResult
+	(*BatchRequest)(nil),          // 39: ostraka.v1.BatchRequest
+	(*BatchResponse)(nil),         // 40: ostraka.v1.BatchResponse
+	(*PipelineRequest)(nil),       // 41: ostraka.v1.PipelineRequest
+	(*PipelineCall)(nil),          // 42: ostraka.v1.PipelineCall
+	(*PipelineResponse)(nil),      // 43: ostraka.v1.PipelineResponse
+	(*PipelineAnswer)(nil),        // 44: ostraka.v1.PipelineAnswer
+	(*ScanRequest)(nil),           // 45: ostraka.v1.ScanRequest
+	(*ViewQuery)(nil),             // 46: ostraka.v1.ViewQuery
+	(*Item)(nil),                  // 47: ostraka.v1.Item
+	(*ScanResponse)(nil),          // 48: ostraka.v1.ScanResponse
+	(*ErrorDetail)(nil),           // 49: ostraka.v1.ErrorDetail
+	(*PositionRequest)(nil),       // 50: ostraka.v1.PositionRequest
+	(*WatchRequest)(nil),          // 51: ostraka.v1.WatchRequest
+	(*PositionResponse)(nil),      // 52: ostraka.v1.PositionResponse
+	(*WatchResponse)(nil),         // 53: ostraka.v1.WatchResponse
 }
 var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	2,  // 0: ostraka.v1.GetRequest.header:type_name -> ostraka.v1.Header
@@ -4492,15 +4562,15 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	0,  // 20: ostraka.v1.QueryRequest.level:type_name -> ostraka.v1.ReadLevel
 	1,  // 21: ostraka.v1.QueryResponse.abort:type_name -> ostraka.v1.Abort
 	2,  // 22: ostraka.v1.AtomicRequest.header:type_name -> ostraka.v1.Header
-	31, // 23: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
-	36, // 24: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
-	36, // 25: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
-	37, // 26: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
+	32, // 23: ostraka.v1.AtomicRequest.compare:type_name -> ostraka.v1.Comparison
+	37, // 24: ostraka.v1.AtomicRequest.then_ops:type_name -> ostraka.v1.Op
+	37, // 25: ostraka.v1.AtomicRequest.else_ops:type_name -> ostraka.v1.Op
+	38, // 26: ostraka.v1.AtomicResponse.results:type_name -> ostraka.v1.OpResult
 	2,  // 27: ostraka.v1.TxnRequest.header:type_name -> ostraka.v1.Header
-	31, // 28: ostraka.v1.TxnRequest.compare:type_name -> ostraka.v1.Comparison
-	36, // 29: ostraka.v1.TxnRequest.then_ops:type_name -> ostraka.v1.Op
-	36, // 30: ostraka.v1.TxnRequest.else_ops:type_name -> ostraka.v1.Op
-	37, // 31: ostraka.v1.TxnResponse.results:type_name -> ostraka.v1.OpResult
+	32, // 28: ostraka.v1.TxnRequest.compare:type_name -> ostraka.v1.Comparison
+	37, // 29: ostraka.v1.TxnRequest.then_ops:type_name -> ostraka.v1.Op
+	37, // 30: ostraka.v1.TxnRequest.else_ops:type_name -> ostraka.v1.Op
+	38, // 31: ostraka.v1.TxnResponse.results:type_name -> ostraka.v1.OpResult
 	3,  // 32: ostraka.v1.Op.get:type_name -> ostraka.v1.GetRequest
 	5,  // 33: ostraka.v1.Op.ttl:type_name -> ostraka.v1.TTLRequest
 	8,  // 34: ostraka.v1.Op.set:type_name -> ostraka.v1.SetRequest
@@ -4511,11 +4581,11 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	19, // 39: ostraka.v1.Op.expire:type_name -> ostraka.v1.ExpireRequest
 	21, // 40: ostraka.v1.Op.persist:type_name -> ostraka.v1.PersistRequest
 	23, // 41: ostraka.v1.Op.touch:type_name -> ostraka.v1.TouchRequest
-	32, // 42: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
+	33, // 42: ostraka.v1.Op.atomic:type_name -> ostraka.v1.AtomicRequest
 	25, // 43: ostraka.v1.Op.restore:type_name -> ostraka.v1.RestoreRequest
 	27, // 44: ostraka.v1.Op.run:type_name -> ostraka.v1.RunRequest
 	29, // 45: ostraka.v1.Op.query:type_name -> ostraka.v1.QueryRequest
-	34, // 46: ostraka.v1.Op.txn:type_name -> ostraka.v1.TxnRequest
+	35, // 46: ostraka.v1.Op.txn:type_name -> ostraka.v1.TxnRequest
 	4,  // 47: ostraka.v1.OpResult.get:type_name -> ostraka.v1.GetResponse
 	6,  // 48: ostraka.v1.OpResult.ttl:type_name -> ostraka.v1.TTLResponse
 	10, // 49: ostraka.v1.OpResult.set:type_name -> ostraka.v1.SetResponse
@@ -4526,24 +4596,24 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	20, // 54: ostraka.v1.OpResult.expire:type_name -> ostraka.v1.ExpireResponse
 	22, // 55: ostraka.v1.OpResult.persist:type_name -> ostraka.v1.PersistResponse
 	24, // 56: ostraka.v1.OpResult.touch:type_name -> ostraka.v1.TouchResponse
-	33, // 57: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
+	34, // 57: ostraka.v1.OpResult.atomic:type_name -> ostraka.v1.AtomicResponse
 	26, // 58: ostraka.v1.OpResult.restore:type_name -> ostraka.v1.RestoreResponse
 	28, // 59: ostraka.v1.OpResult.run:type_name -> ostraka.v1.RunResponse
-	30, // 60: ostraka.v1.OpResult.query:type_name -> ostraka.v1.QueryResponse
-	48, // 61: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
-	35, // 62: ostraka.v1.OpResult.txn:type_name -> ostraka.v1.TxnResponse
+	31, // 60: ostraka.v1.OpResult.query:type_name -> ostraka.v1.QueryResponse
+	49, // 61: ostraka.v1.OpResult.error:type_name -> ostraka.v1.ErrorDetail
+	36, // 62: ostraka.v1.OpResult.txn:type_name -> ostraka.v1.TxnResponse
 	2,  // 63: ostraka.v1.BatchRequest.header:type_name -> ostraka.v1.Header
-	36, // 64: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
-	37, // 65: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
+	37, // 64: ostraka.v1.BatchRequest.ops:type_name -> ostraka.v1.Op
+	38, // 65: ostraka.v1.BatchResponse.results:type_name -> ostraka.v1.OpResult
 	2,  // 66: ostraka.v1.PipelineRequest.header:type_name -> ostraka.v1.Header
-	41, // 67: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
-	36, // 68: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
-	43, // 69: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
-	37, // 70: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
+	42, // 67: ostraka.v1.PipelineRequest.calls:type_name -> ostraka.v1.PipelineCall
+	37, // 68: ostraka.v1.PipelineCall.op:type_name -> ostraka.v1.Op
+	44, // 69: ostraka.v1.PipelineResponse.answers:type_name -> ostraka.v1.PipelineAnswer
+	38, // 70: ostraka.v1.PipelineAnswer.result:type_name -> ostraka.v1.OpResult
 	2,  // 71: ostraka.v1.ScanRequest.header:type_name -> ostraka.v1.Header
 	0,  // 72: ostraka.v1.ScanRequest.level:type_name -> ostraka.v1.ReadLevel
-	45, // 73: ostraka.v1.ScanRequest.query:type_name -> ostraka.v1.ViewQuery
-	46, // 74: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
+	46, // 73: ostraka.v1.ScanRequest.query:type_name -> ostraka.v1.ViewQuery
+	47, // 74: ostraka.v1.ScanResponse.items:type_name -> ostraka.v1.Item
 	3,  // 75: ostraka.v1.KV.Get:input_type -> ostraka.v1.GetRequest
 	5,  // 76: ostraka.v1.KV.TTL:input_type -> ostraka.v1.TTLRequest
 	8,  // 77: ostraka.v1.KV.Set:input_type -> ostraka.v1.SetRequest
@@ -4554,38 +4624,40 @@ var file_ostraka_v1_kv_proto_depIdxs = []int32{
 	19, // 82: ostraka.v1.KV.Expire:input_type -> ostraka.v1.ExpireRequest
 	21, // 83: ostraka.v1.KV.Persist:input_type -> ostraka.v1.PersistRequest
 	23, // 84: ostraka.v1.KV.Touch:input_type -> ostraka.v1.TouchRequest
-	38, // 85: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
-	32, // 86: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
-	40, // 87: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
-	44, // 88: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
-	44, // 89: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
-	49, // 90: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
-	50, // 91: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
+	39, // 85: ostraka.v1.KV.Batch:input_type -> ostraka.v1.BatchRequest
+	33, // 86: ostraka.v1.KV.Atomic:input_type -> ostraka.v1.AtomicRequest
+	41, // 87: ostraka.v1.KV.Pipeline:input_type -> ostraka.v1.PipelineRequest
+	45, // 88: ostraka.v1.KV.Scan:input_type -> ostraka.v1.ScanRequest
+	45, // 89: ostraka.v1.KV.ScanView:input_type -> ostraka.v1.ScanRequest
+	50, // 90: ostraka.v1.KV.Position:input_type -> ostraka.v1.PositionRequest
+	51, // 91: ostraka.v1.KV.Watch:input_type -> ostraka.v1.WatchRequest
 	27, // 92: ostraka.v1.Commands.Run:input_type -> ostraka.v1.RunRequest
 	29, // 93: ostraka.v1.Commands.Query:input_type -> ostraka.v1.QueryRequest
-	34, // 94: ostraka.v1.Transactions.Txn:input_type -> ostraka.v1.TxnRequest
-	4,  // 95: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
-	6,  // 96: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
-	10, // 97: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
-	12, // 98: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
-	14, // 99: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
-	16, // 100: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
-	18, // 101: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
-	20, // 102: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
-	22, // 103: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
-	24, // 104: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
-	39, // 105: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
-	33, // 106: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
-	42, // 107: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
-	47, // 108: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
-	47, // 109: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
-	51, // 110: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
-	52, // 111: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
-	28, // 112: ostraka.v1.Commands.Run:output_type -> ostraka.v1.RunResponse
-	30, // 113: ostraka.v1.Commands.Query:output_type -> ostraka.v1.QueryResponse
-	35, // 114: ostraka.v1.Transactions.Txn:output_type -> ostraka.v1.TxnResponse
-	95, // [95:115] is the sub-list for method output_type
-	75, // [75:95] is the sub-list for method input_type
+	29, // 94: ostraka.v1.Replies.Stream:input_type -> ostraka.v1.QueryRequest
+	35, // 95: ostraka.v1.Transactions.Txn:input_type -> ostraka.v1.TxnRequest
+	4,  // 96: ostraka.v1.KV.Get:output_type -> ostraka.v1.GetResponse
+	6,  // 97: ostraka.v1.KV.TTL:output_type -> ostraka.v1.TTLResponse
+	10, // 98: ostraka.v1.KV.Set:output_type -> ostraka.v1.SetResponse
+	12, // 99: ostraka.v1.KV.Delete:output_type -> ostraka.v1.DeleteResponse
+	14, // 100: ostraka.v1.KV.CompareAndSet:output_type -> ostraka.v1.CompareAndSetResponse
+	16, // 101: ostraka.v1.KV.Increment:output_type -> ostraka.v1.IncrementResponse
+	18, // 102: ostraka.v1.KV.Append:output_type -> ostraka.v1.AppendResponse
+	20, // 103: ostraka.v1.KV.Expire:output_type -> ostraka.v1.ExpireResponse
+	22, // 104: ostraka.v1.KV.Persist:output_type -> ostraka.v1.PersistResponse
+	24, // 105: ostraka.v1.KV.Touch:output_type -> ostraka.v1.TouchResponse
+	40, // 106: ostraka.v1.KV.Batch:output_type -> ostraka.v1.BatchResponse
+	34, // 107: ostraka.v1.KV.Atomic:output_type -> ostraka.v1.AtomicResponse
+	43, // 108: ostraka.v1.KV.Pipeline:output_type -> ostraka.v1.PipelineResponse
+	48, // 109: ostraka.v1.KV.Scan:output_type -> ostraka.v1.ScanResponse
+	48, // 110: ostraka.v1.KV.ScanView:output_type -> ostraka.v1.ScanResponse
+	52, // 111: ostraka.v1.KV.Position:output_type -> ostraka.v1.PositionResponse
+	53, // 112: ostraka.v1.KV.Watch:output_type -> ostraka.v1.WatchResponse
+	28, // 113: ostraka.v1.Commands.Run:output_type -> ostraka.v1.RunResponse
+	31, // 114: ostraka.v1.Commands.Query:output_type -> ostraka.v1.QueryResponse
+	30, // 115: ostraka.v1.Replies.Stream:output_type -> ostraka.v1.ReplyPart
+	36, // 116: ostraka.v1.Transactions.Txn:output_type -> ostraka.v1.TxnResponse
+	96, // [96:117] is the sub-list for method output_type
+	75, // [75:96] is the sub-list for method input_type
 	75, // [75:75] is the sub-list for extension type_name
 	75, // [75:75] is the sub-list for extension extendee
 	0,  // [0:75] is the sub-list for field type_name
@@ -4603,12 +4675,12 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Condition_IfExists)(nil),
 		(*Condition_IfVersion)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[30].OneofWrappers = []any{
 		(*Comparison_Exists)(nil),
 		(*Comparison_Version)(nil),
 		(*Comparison_Value)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[34].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
 		(*Op_Get)(nil),
 		(*Op_Ttl)(nil),
 		(*Op_Set)(nil),
@@ -4625,7 +4697,7 @@ func file_ostraka_v1_kv_proto_init() {
 		(*Op_Query)(nil),
 		(*Op_Txn)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
+	file_ostraka_v1_kv_proto_msgTypes[36].OneofWrappers = []any{
 		(*OpResult_Get)(nil),
 		(*OpResult_Ttl)(nil),
 		(*OpResult_Set)(nil),
@@ -4643,16 +4715,16 @@ func file_ostraka_v1_kv_proto_init() {
 		(*OpResult_Error)(nil),
 		(*OpResult_Txn)(nil),
 	}
-	file_ostraka_v1_kv_proto_msgTypes[42].OneofWrappers = []any{}
+	file_ostraka_v1_kv_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ostraka_v1_kv_proto_rawDesc), len(file_ostraka_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   46,
+			NumMessages:   47,
 			NumExtensions: 0,
-			NumServices:   3,
+			NumServices:   4,
 		},
 		GoTypes:           file_ostraka_v1_kv_proto_goTypes,
 		DependencyIndexes: file_ostraka_v1_kv_proto_depIdxs,

@@ -916,6 +916,121 @@ var Commands_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
+	Replies_Stream_FullMethodName = "/ostraka.v1.Replies/Stream"
+)
+
+// RepliesClient is the client API for Replies service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Replies sends the reply to a Redis command that is too large for one message.
+type RepliesClient interface {
+	// Stream runs the first command of a query on a snapshot, and sends its reply in parts. It is not forwarded. If the
+	// command cannot be streamed, as a transaction or a script can't, the reply is the error of ABORT_REPLY_TOO_LARGE.
+	// The stream fails with REASON_VIEW_LOST if the caller reads nothing for a minute, or the snapshot has to be dropped.
+	Stream(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReplyPart], error)
+}
+
+type repliesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewRepliesClient(cc grpc.ClientConnInterface) RepliesClient {
+	return &repliesClient{cc}
+}
+
+func (c *repliesClient) Stream(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReplyPart], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Replies_ServiceDesc.Streams[0], Replies_Stream_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[QueryRequest, ReplyPart]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Replies_StreamClient = grpc.ServerStreamingClient[ReplyPart]
+
+// RepliesServer is the server API for Replies service.
+// All implementations must embed UnimplementedRepliesServer
+// for forward compatibility.
+//
+// Replies sends the reply to a Redis command that is too large for one message.
+type RepliesServer interface {
+	// Stream runs the first command of a query on a snapshot, and sends its reply in parts. It is not forwarded. If the
+	// command cannot be streamed, as a transaction or a script can't, the reply is the error of ABORT_REPLY_TOO_LARGE.
+	// The stream fails with REASON_VIEW_LOST if the caller reads nothing for a minute, or the snapshot has to be dropped.
+	Stream(*QueryRequest, grpc.ServerStreamingServer[ReplyPart]) error
+	mustEmbedUnimplementedRepliesServer()
+}
+
+// UnimplementedRepliesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedRepliesServer struct{}
+
+func (UnimplementedRepliesServer) Stream(*QueryRequest, grpc.ServerStreamingServer[ReplyPart]) error {
+	return status.Error(codes.Unimplemented, "method Stream not implemented")
+}
+func (UnimplementedRepliesServer) mustEmbedUnimplementedRepliesServer() {}
+func (UnimplementedRepliesServer) testEmbeddedByValue()                 {}
+
+// UnsafeRepliesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to RepliesServer will
+// result in compilation errors.
+type UnsafeRepliesServer interface {
+	mustEmbedUnimplementedRepliesServer()
+}
+
+func RegisterRepliesServer(s grpc.ServiceRegistrar, srv RepliesServer) {
+	// If the following call panics, it indicates UnimplementedRepliesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Replies_ServiceDesc, srv)
+}
+
+func _Replies_Stream_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(QueryRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(RepliesServer).Stream(m, &grpc.GenericServerStream[QueryRequest, ReplyPart]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Replies_StreamServer = grpc.ServerStreamingServer[ReplyPart]
+
+// Replies_ServiceDesc is the grpc.ServiceDesc for Replies service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Replies_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "ostraka.v1.Replies",
+	HandlerType: (*RepliesServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Stream",
+			Handler:       _Replies_Stream_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "ostraka/v1/kv.proto",
+}
+
+const (
 	Transactions_Txn_FullMethodName = "/ostraka.v1.Transactions/Txn"
 )
 

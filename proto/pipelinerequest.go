@@ -94,14 +94,15 @@ func appendRun(b []byte, r *RunRequest) []byte {
 func appendQuery(b []byte, r *QueryRequest) []byte {
 	b = begin(b, opQuery, sizeHeaderField(r.Header)+sizeBytesField(r.Key)+sizeBytesField(r.Program)+
 		sizeVarintField(uint64(r.Level))+sizeVarintField(r.AtLeastVersion)+sizeVarintField(r.AtLeastIndex)+
-		sizeVarintField(uint64(r.MaxAgeUs)))
+		sizeVarintField(uint64(r.MaxAgeUs))+sizeVarintField(uint64(r.ReplyBytesMax)))
 	b = appendHeader(b, 1, r.Header)
 	b = appendBytesField(b, 2, r.Key)
 	b = appendBytesField(b, 3, r.Program)
 	b = appendVarintField(b, 4, uint64(r.Level))
 	b = appendVarintField(b, 5, r.AtLeastVersion)
 	b = appendVarintField(b, 6, r.AtLeastIndex)
-	return appendVarintField(b, 7, uint64(r.MaxAgeUs))
+	b = appendVarintField(b, 7, uint64(r.MaxAgeUs))
+	return appendVarintField(b, 8, uint64(r.ReplyBytesMax))
 }
 
 // RequestReader reads a PipelineRequest call by call.
@@ -317,6 +318,7 @@ func (r *OpReader) readRun(b []byte) error {
 func (r *OpReader) readQuery(b []byte) error {
 	q := &r.queries
 	q.Header, q.Key, q.Program, q.Level, q.AtLeastVersion, q.AtLeastIndex, q.MaxAgeUs = nil, nil, nil, 0, 0, 0, 0
+	q.ReplyBytesMax = 0
 	f := fields{b}
 	for len(f.rest) > 0 {
 		field, kind, number, bytes, err := f.next()
@@ -339,6 +341,8 @@ func (r *OpReader) readQuery(b []byte) error {
 			q.AtLeastIndex = number
 		case field == 7 && kind == protowire.VarintType:
 			q.MaxAgeUs = int64(number)
+		case field == 8 && kind == protowire.VarintType:
+			q.ReplyBytesMax = uint32(number)
 		}
 	}
 	return nil

@@ -32,6 +32,7 @@ type Host struct {
 	memory    *memory
 	auditor   *auditor
 	verifier  *verifier
+	longReads *longReads
 	reaped    atomic.Uint64
 	reapTime  atomic.Int64 // nanoseconds
 	evicted   atomic.Uint64
@@ -67,6 +68,7 @@ func NewHost(cfg Config) (*Host, error) {
 		membersChanged: make(chan struct{}, 1)}
 	h.confirmer = newConfirmer(full.Node, full.Timing.Election, full.Transport.Confirm)
 	h.memory, h.auditor, h.verifier = newMemory(&full), newAuditor(full.Verify), newVerifier()
+	h.longReads = newLongReads(full.MaxMemory)
 	h.scheduler = newScheduler(h)
 	full.Transport.OnGone(h.nodeGone)
 	full.Transport.OnInquiry(h.answerInquiry)

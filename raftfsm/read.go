@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ostraka-db/ostraka/proto/redis"
 	"github.com/ostraka-db/ostraka/raftfsm/internal/shardstate"
 	"github.com/ostraka-db/ostraka/raftfsm/knownbad"
 	"github.com/ostraka-db/ostraka/shard"
@@ -167,12 +168,15 @@ func (r *Read) Seen(latest store.Version) Seen {
 // memory, and a damaged replica must serve nobody. Errors: store.ErrTooManyViews, store.ErrViewBroken.
 func (r *Read) Freeze(from, to []byte) (*store.RangeView, error) {
 	v, err := r.Store.FreezeRange(from, to)
-	if err == nil && (r.instance.ctx.Err() != nil || r.machine.Store() != r.Store) { // the views there were are broken already
+	if err == nil && r.storeIsGone() {
 		v.Close()
 		return nil, store.ErrViewBroken
 	}
 	return v, err
 }
+
+// storeIsGone reports whether the store's views have been broken for good. A later one must be closed by its opener.
+func (r *Read) storeIsGone() bool { return r.instance.ctx.Err() != nil || r.machine.Store() != r.Store }
 
 // Warm makes reads of up to store.WarmMax keys, which come one by one after it, faster.
 func (r *Read) Warm(keys [][]byte) {
@@ -314,17 +318,27 @@ func (r *Read) TTL(m store.Meta) time.Duration {
 // Query runs a redis.Program that does not write, and appends its replies to dst. key is any key of the slot by which
 // it was routed. Errors are those of Get, and store.ErrOpInvalid.
 func (r *Read) Query(key, program, rights []byte, valueBytesMax, replyBytesMax int, dst []byte) ([]byte, error) {
+	return r.query(key, program, rights, valueBytesMax, replyBytesMax, dst, nil)
+}
+
+// query is Query. With a reply, it prepares that instead where it can.
+func (r *Read) query(key, program, rights []byte, valueBytesMax, replyBytesMax int, dst []byte,
+	reply *Reply) ([]byte, error) {
 	q := rediseval.Request{Slot: shard.SlotOf(key), Program: program, Rights: rights, ValueBytesMax: valueBytesMax,
 		ReplyBytesMax: replyBytesMax, Offset: r.WallOffset(), StopIfExpiring: r.level != Stale}
 	for now := r.instance.now(); ; {
 		q.Locks = r.lockRule()
-		o := rediseval.Query(r.Store, &q, now, dst)
+		o, err := r.evaluate(&q, now, dst, reply)
 		switch {
+		case err != nil:
+			return dst, err
 		case o.Locked && r.round != nil:
 			if err := r.awaitRound(); err != nil {
 				return dst, err
 			}
 			continue
+		case reply != nil && (o.Locked || o.NeedsStore):
+			return []byte("-" + redis.ErrReplyTooLarge + "\r\n"), nil
 		case o.Locked:
 			return r.queryInLog(key, &q, dst)
 		case o.Status == store.StatusInvalid:

@@ -29,7 +29,7 @@ type Limits struct {
 	// BatchOpsMax: operations of one batch; of an atomic one with its comparisons, and 1024 at most. Default 1024.
 	BatchOpsMax int
 	// BatchBytesMax: one batch's message, and the values of its answer, where the first value always passes.
-	// Also the replies to one program of Redis commands, up to 64 MiB. Default 16 MiB; at least a key and a value fit.
+	// Default 16 MiB; at least a key and a value fit.
 	BatchBytesMax int
 	// ScanItemsMax and ScanBytesMax: one page of a scan. The item that reaches ScanBytesMax is the page's last.
 	// Defaults 1000 and 1 MiB.
@@ -142,9 +142,9 @@ func (l Limits) store() store.Limits {
 }
 
 // messageBytesMax bounds one message of KV either way: a batch, an answer to one, or a page of a scan whose
-// last item is as large as can be.
+// last item is as large as can be; or the replies to a program.
 func (l Limits) messageBytesMax() int {
-	return max(l.BatchBytesMax, l.ScanBytesMax) + l.leastBatchBytes()
+	return max(max(l.BatchBytesMax, l.ScanBytesMax)+l.leastBatchBytes(), exec.EntryValuesMax+messageOverhead)
 }
 
 // Timers of connections. Clients and nodes may send keepalive pings from keepaliveMin on, calls or no calls.

@@ -211,6 +211,7 @@ func (n *Node) newGRPCServer(router *forward.Router) *grpc.Server {
 	n.kv = kv
 	ostrakapb.RegisterKVServer(s, kv)
 	ostrakapb.RegisterCommandsServer(s, kv.Commands())
+	ostrakapb.RegisterRepliesServer(s, kv.Replies())
 	ostrakapb.RegisterTransactionsServer(s, kv.Transactions())
 	ostrakapb.RegisterBackupServer(s, kv.Backup())
 	settings := admin.Settings{Build: buildVersion(), Sync: n.cfg.Sync, Limits: n.cfg.Limits.store(),

@@ -59,6 +59,7 @@ var rules = map[string]rule{
 
 	pb.Commands_Run_FullMethodName:   forKeys,
 	pb.Commands_Query_FullMethodName: forKeys,
+	pb.Replies_Stream_FullMethodName: forKeys,
 
 	pb.Transactions_Txn_FullMethodName: forKeys,
 

@@ -49,6 +49,8 @@ type RangeView struct {
 	deferred bool
 	cuts     []moment
 	queries  bool
+	// query is set by FreezeQuery.
+	query *queryState
 
 	next []byte // keys below it have been read
 	kept *btree.BTreeG[superseded]
@@ -101,18 +103,22 @@ func (k *superseded) record() record {
 // FreezeRange returns a view of the keys in [from, to) as they are now; to nil means no end. Close it. From any goroutine: as for every reader,
 // now is between two operations. Errors: ErrTooManyViews.
 func (s *Store) FreezeRange(from, to []byte) (*RangeView, error) {
-	return s.freezeRange(from, to, false)
+	return s.freezeRange(from, to, false, nil)
 }
 
 // FreezeAll is FreezeRange for a view that shows what ScanAll does.
-func (s *Store) FreezeAll(from, to []byte) (*RangeView, error) { return s.freezeRange(from, to, true) }
+func (s *Store) FreezeAll(from, to []byte) (*RangeView, error) {
+	return s.freezeRange(from, to, true, nil)
+}
 
-func (s *Store) freezeRange(from, to []byte, all bool) (*RangeView, error) {
-	v := &RangeView{store: s, all: all, from: boundOf(from), to: boundOf(to), broken: make(chan struct{}),
+func (s *Store) freezeRange(from, to []byte, all bool, query *queryState) (*RangeView, error) {
+	v := &RangeView{store: s, all: all, query: query, from: boundOf(from), to: boundOf(to), broken: make(chan struct{}),
 		kept: btree.NewBTreeGOptions(supersededLess, btree.Options{NoLocks: true})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.ranges) == RangeViewsMax {
+	if query != nil {
+		query.locked = s.locked
+	} else if s.scanViewsLocked() == RangeViewsMax {
 		return nil, ErrTooManyViews
 	}
 	v.slots, v.next = s.owned, v.from
@@ -123,6 +129,15 @@ func (s *Store) freezeRange(from, to []byte, all bool) (*RangeView, error) {
 	s.rangesKeptMax = max(s.rangesKeptMax, s.stats.Bytes/4)
 	s.ranges = append(s.ranges, v)
 	return v, nil
+}
+
+func (s *Store) scanViewsLocked() (n int) {
+	for _, v := range s.ranges {
+		if v.query == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // advanceLocked makes the view's moment the present.
@@ -280,7 +295,7 @@ func (s *Store) keepForRangesLocked(r *record) {
 		v.keptBytes += k.bytes()
 		s.rangesKept += k.bytes()
 	}
-	for s.rangesKept > s.rangesKeptMax {
+	for s.rangesKept > s.rangesKeptMax && s.rangesKept > s.rangesKeptMax+s.queryAllowanceLocked() {
 		slices.MaxFunc(s.ranges, func(a, b *RangeView) int { return int(a.keptBytes - b.keptBytes) }).breakLocked()
 	}
 }

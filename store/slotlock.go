@@ -47,7 +47,12 @@ func (s *Store) UnlockSlots() {
 func (s *Store) IsLocked(slot uint16) bool { return len(s.lockedSlots) > 0 && s.locked.has(slot) }
 
 // IsLocked reports whether a slot is locked.
-func (tx *Tx) IsLocked(slot uint16) bool { return tx.store.IsLocked(slot) }
+func (tx *Tx) IsLocked(slot uint16) bool {
+	if tx.view != nil {
+		return tx.view.wasLocked(slot)
+	}
+	return tx.store.IsLocked(slot)
+}
 
 // expiredLocked reports whether an expiry time has passed in a slot. The writer needs no lock for it.
 func (s *Store) expiredLocked(slot uint16, end Time) bool {

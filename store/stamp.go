@@ -11,11 +11,32 @@ type Stamp struct {
 
 // Stamp returns the stamp of a key. The transaction must not have written.
 func (tx *Tx) Stamp(slot uint16, key []byte) Stamp {
-	s := tx.store
+	if tx.view != nil {
+		return tx.view.stamp(slot, key)
+	}
+	return tx.store.stampLocked(slot, key)
+}
+
+func (s *Store) stampLocked(slot uint16, key []byte) Stamp {
 	t := s.served(slot)
 	var r record // zero if the key is absent
 	if s.lookUpLocked(t, s.index.Hash(key), key, &r) == Present {
 		return Stamp{true, r.version}
 	}
 	return Stamp{false, max(r.version, t.removed, s.removedBefore)}
+}
+
+func (v *RangeView) stamp(slot uint16, key []byte) Stamp {
+	if e, ok := v.get(slot, key); ok {
+		return Stamp{true, e.Version}
+	}
+	s := v.store
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.owned.has(slot) {
+		if now := s.stampLocked(slot, key); !now.Exists && now.Version <= v.version {
+			return now
+		}
+	}
+	return Stamp{false, v.version}
 }

@@ -154,7 +154,7 @@ func (tx *Tx) Alloc(size int) []byte {
 // Get returns a key, unless it is missing or expired.
 func (tx *Tx) Get(slot uint16, key []byte) (e Entry, ok bool) {
 	if tx.view != nil {
-		return tx.view.getLocked(slot, key)
+		return tx.view.get(slot, key)
 	}
 	s := tx.store
 	hash := s.index.Hash(key)

@@ -96,25 +96,16 @@ type Consumer struct {
 	Pending      []Pending
 }
 
-// nodeEntriesMax is Redis's default for stream-node-max-entries.
-const nodeEntriesMax = 100
+// NodeEntriesMax is Redis's default for stream-node-max-entries.
+const NodeEntriesMax = 100
 
 // DumpStream returns the payload of a stream.
 func DumpStream(s *Stream) []byte {
-	nodes := slices.Collect(slices.Chunk(s.Entries, nodeEntriesMax))
-	e := encoder{typeStream}.count(len(nodes))
-	for _, node := range nodes {
-		e = e.count(rawIDBytes).rawID(node[0].ID).string(packNode(node))
-	}
-	var first StreamID
-	if len(s.Entries) > 0 {
-		first = s.Entries[0].ID
-	}
-	e = e.count(len(s.Entries)).id(s.Last).id(first).id(s.DeletedMax).length(uint64(s.Added)).count(len(s.Groups))
-	for _, g := range s.Groups {
-		e = e.group(g)
-	}
-	return e.seal()
+	var payload []byte
+	w := PayloadWriter{Emit: func(part []byte) { payload = append(payload, part...) }}
+	w.Stream(s, len(s.Entries), slices.Values(s.Entries))
+	w.Close()
+	return payload
 }
 
 // encoder is a payload that is being written. Its methods append.

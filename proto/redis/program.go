@@ -50,8 +50,11 @@ const (
 	WholeKeyspace
 	// NeedsScripts stops a program before a transaction that names a script which the shard lacks.
 	NeedsScripts
+	// ShortReads stops a program that is not atomic before a long read, which would hold up the log. If that is its
+	// first command, the reply is ErrReplyTooLarge. The caller then sends the read as a query.
+	ShortReads
 
-	allModes = Spanning | WholeKeyspace | NeedsScripts
+	allModes = Spanning | WholeKeyspace | NeedsScripts | ShortReads
 )
 
 const (

@@ -22,7 +22,7 @@ func TestProgramFormat(t *testing.T) {
 	if !reflect.DeepEqual(p, exampleProgram) || p.Flags() != Keyspace|AllSlots|Write|Grows {
 		t.Errorf("decoded as %+v with flags %b: %v", p, p.Flags(), err)
 	}
-	for _, bad := range []string{"", "\x11\x02\x00\x00\x00", "\x00\x01\x00\x00\x00", "\x00\x02\x10\x00\x00",
+	for _, bad := range []string{"", "\x11\x02\x00\x00\x00", "\x00\x01\x00\x00\x00", "\x00\x02\x20\x00\x00",
 		"\x00\x02\x00\x80\x80\x04\x00", "\x00\x02\x00\x00\xff\x7f", "\x00\x02\x00\x00\x00*0\r\n",
 		exampleEncoded[:len(exampleEncoded)-1], string((&Program{Database: 256}).Append(nil))} {
 		if _, err := DecodeProgram([]byte(bad)); err != ErrMalformed {

@@ -9,7 +9,19 @@ import (
 type Writer struct {
 	Buf      []byte
 	Protocol Protocol
+	// Headers, if it is set, lets the caller empty Buf in the middle of a deferred value.
+	Headers *Headers
 }
+
+// Headers holds the headers of the deferred values of a reply that is written twice. The first pass finds them, and its
+// output has only the right size. The second writes each before its value.
+type Headers struct {
+	all    [][]byte
+	second bool
+}
+
+// Rewind ends the first pass.
+func (h *Headers) Rewind() { h.second = true }
 
 // OK writes the status OK.
 func (w *Writer) OK() { w.Buf = append(w.Buf, "+OK\r\n"...) }
@@ -32,6 +44,12 @@ func (w *Writer) Bulk(b []byte) {
 func (w *Writer) BulkString(s string) {
 	w.Buf = append(append(appendHeader(w.Buf, KindBulk, int64(len(s))), s...), '\r', '\n')
 }
+
+// BeginBulk begins a bulk string, whose bytes the caller appends to Buf. EndBulk ends it.
+func (w *Writer) BeginBulk(size int) { w.Buf = appendHeader(w.Buf, KindBulk, int64(size)) }
+
+// EndBulk ends what BeginBulk has begun.
+func (w *Writer) EndBulk() { w.Buf = append(w.Buf, '\r', '\n') }
 
 // Null writes a null in the place of a string.
 func (w *Writer) Null() { w.either("$-1\r\n", "_\r\n") }
@@ -116,7 +134,15 @@ func (w *Writer) Value(v Value) {
 
 // Defer begins an aggregate whose length is not known yet. Pass its result to EndArray, EndMap or EndSet after the
 // elements. Deferred aggregates nest: end the inner one first.
-func (w *Writer) Defer() (mark int) { return len(w.Buf) }
+func (w *Writer) Defer() (mark int) {
+	if h := w.Headers; h != nil && h.second {
+		w.Buf, h.all = append(w.Buf, h.all[0]...), h.all[1:]
+	} else if h != nil {
+		h.all = append(h.all, nil)
+		return len(h.all) - 1
+	}
+	return len(w.Buf)
+}
 
 // EndArray ends a deferred array of n values.
 func (w *Writer) EndArray(mark, n int) { w.end(mark, KindArray, n) }
@@ -127,9 +153,23 @@ func (w *Writer) EndMap(mark, n int) { w.end(mark, KindMap, n) }
 // EndSet ends a deferred set of n values.
 func (w *Writer) EndSet(mark, n int) { w.end(mark, KindSet, n) }
 
+// EndString ends a deferred bulk string, whose bytes the caller has appended to Buf.
+func (w *Writer) EndString(mark, size int) {
+	w.putHeader(mark, appendHeader(nil, KindBulk, int64(size)))
+	w.EndBulk()
+}
+
 func (w *Writer) end(mark int, kind Kind, n int) {
 	var scratch [24]byte
-	w.Buf = slices.Insert(w.Buf, mark, w.appendAggregate(scratch[:0], kind, n)...)
+	w.putHeader(mark, w.appendAggregate(scratch[:0], kind, n))
+}
+
+func (w *Writer) putHeader(mark int, header []byte) {
+	if h := w.Headers; h == nil {
+		w.Buf = slices.Insert(w.Buf, mark, header...)
+	} else if !h.second {
+		w.Buf, h.all[mark] = append(w.Buf, header...), append(h.all[mark], header...)
+	}
 }
 
 func (w *Writer) appendAggregate(b []byte, kind Kind, n int) []byte {

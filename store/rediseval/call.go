@@ -43,9 +43,15 @@ const callWork = 256
 func (c *call) dispatch() {
 	mark := len(c.out.Buf)
 	if err := c.evaluate(); err != nil {
+		if c.parts != nil { // some of the reply may have left the buffer
+			c.abort(err)
+		}
 		c.spend(len(c.out.Buf) - mark)
 		c.out.Buf = c.out.Buf[:mark]
 		c.out.Error(err.Error())
+	}
+	if c.short && c.isAlone() { // it is done, and nothing is gained by running it again
+		c.setShort(false)
 	}
 	c.spendPassed()
 	c.spend(callWork + len(c.out.Buf) - mark)
@@ -67,6 +73,7 @@ func (c *call) evaluate() (err error) {
 	case c.rights != nil && !c.permitted():
 		return errNoPermission
 	}
+	c.classifyRead()
 	mark := len(c.out.Buf)
 	if err = handler(c); err == nil && c.rights != nil {
 		c.conceal(mark)
@@ -78,7 +85,8 @@ func (c *call) evaluate() (err error) {
 // invoke runs another command in this transaction, and returns its reply.
 func (c *call) invoke(protocol resp.Protocol, args ...[]byte) []byte {
 	mark, outer := len(c.out.Buf), c.out.Protocol
-	c.out.Protocol = protocol
+	parts, headers := c.parts, c.out.Headers
+	c.out.Protocol, c.parts, c.out.Headers = protocol, nil, nil
 	for _, arg := range args {
 		c.spend(len(arg))
 	}
@@ -86,7 +94,7 @@ func (c *call) invoke(protocol resp.Protocol, args ...[]byte) []byte {
 	inner.dispatch()
 	c.surcharge(replySurcharge * (len(c.out.Buf) - mark))
 	reply := append(c.tx.Alloc(len(c.out.Buf) - mark)[:0], c.out.Buf[mark:]...)
-	c.out.Buf, c.out.Protocol = c.out.Buf[:mark], outer
+	c.out.Buf, c.out.Protocol, c.parts, c.out.Headers = c.out.Buf[:mark], outer, parts, headers
 	return reply
 }
 

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"math"
-	"strconv"
 
 	"github.com/ostraka-db/ostraka/proto/rdb"
 	"github.com/ostraka-db/ostraka/proto/redis"
@@ -13,104 +12,133 @@ import (
 	"github.com/ostraka-db/ostraka/store"
 )
 
-// DUMP and RESTORE know no collection's layout: they read and write through the families' own commands.
+// RESTORE knows no collection's layout: it writes through the families' own commands.
 func init() { register(handlers{"dump": dump, "restore": restore}) }
 
+// Below directDumpLevel, DUMP costs what the command does that reads all of its key.
+const directDumpLevel = 5
+
 func dump(c *call) error {
-	if k := c.key(c.args[1]); k.exists {
-		c.out.Bulk(valueTypes[k.typ].dump(c, k))
-	} else {
+	k := c.key(c.args[1])
+	if !k.exists {
 		c.out.Null()
+		return nil
 	}
+	if c.level < directDumpLevel {
+		c.spendReadAll(k)
+		work, limit := c.work, c.replyBytesMax
+		c.work, c.replyBytesMax = math.MinInt64, math.MaxInt
+		defer func() { c.work, c.replyBytesMax = work, limit }()
+	}
+	mark := c.out.Defer()
+	w := rdb.PayloadWriter{Emit: func(part []byte) {
+		c.surcharge(dumpSurcharge * len(part))
+		c.out.Buf = append(c.out.Buf, part...)
+		c.checkReply()
+	}}
+	valueTypes[k.typ].dump(c, k, &w)
+	c.out.EndString(mark, w.Close())
 	return nil
 }
 
-// dumpElements dumps a type whose members are a flat list of strings.
-func dumpElements(encode func([][]byte) []byte) func(*call, *key) []byte {
-	return func(c *call, k *key) []byte { return encode(bytesOfElements(c.readAll(k))) }
-}
-
-func (c *call) readAll(k *key) resp.Value {
-	return c.readBy(redis.TypeNamed(k.typ.String()).ReadAll(k.name))
-}
-
-// readBy runs a command, and returns its reply as RESP3.
-func (c *call) readBy(args [][]byte) resp.Value {
-	v, _, err := resp.Parse(c.surchargeParse(c.invoke(resp.RESP3, args...)))
-	if err != nil || v.Err() != nil {
+func (c *call) spendReadAll(k *key) {
+	args := [][]byte{[]byte("xinfo"), []byte("stream"), k.name, []byte("full"), []byte("count"), []byte("0")}
+	if k.typ == store.TypeString {
+		return
+	} else if k.typ != store.TypeStream {
+		args = redis.TypeNamed(k.typ.String()).ReadAll(k.name)
+	}
+	if reply, _, err := resp.Cut(c.invoke(resp.RESP3, args...)); err != nil || resp.Kind(reply[0]) == resp.KindError {
 		c.abort(errDamaged)
 	}
-	return v
 }
 
-func bytesOfElements(v resp.Value) [][]byte {
-	all := make([][]byte, len(v.Elements))
-	for i, e := range v.Elements {
-		all[i] = e.Bytes
+func dumpString(c *call, k *key, w *rdb.PayloadWriter) {
+	c.expectReply(k.stringLength())
+	w.Text(k.stringLength())
+	for part := range k.stringParts(0, k.stringLength()) {
+		w.Bytes(part)
 	}
-	return all
 }
 
-func dumpSortedSet(c *call, k *key) []byte {
-	pairs := c.readAll(k)
-	members, scores := make([][]byte, len(pairs.Elements)), make([]float64, len(pairs.Elements))
-	for i, pair := range pairs.Elements {
-		members[i], scores[i] = pair.Elements[0].Bytes, pair.Elements[1].Float
+func dumpList(_ *call, k *key, w *rdb.PayloadWriter) {
+	w.List(k.tree.Len())
+	for _, element := range k.tree.Ascend(0) {
+		w.Element(element)
 	}
-	return rdb.DumpSortedSet(members, scores)
 }
 
-// infoField returns a field of a map that XINFO has written.
-func infoField(info resp.Value, name string) resp.Value {
-	for i := 0; i < len(info.Elements); i += 2 {
-		if string(info.Elements[i].Bytes) == name {
-			return info.Elements[i+1]
+func dumpSet(_ *call, k *key, w *rdb.PayloadWriter) {
+	d := dictionary{k}
+	w.Set(d.size())
+	for member := range d.all() {
+		w.Element(member)
+	}
+}
+
+func dumpHash(_ *call, k *key, w *rdb.PayloadWriter) {
+	d := dictionary{k}
+	w.Hash(d.size())
+	for name, value := range d.all() {
+		w.Element(name)
+		w.Element(value)
+	}
+}
+
+func dumpSortedSet(_ *call, k *key, w *rdb.PayloadWriter) {
+	z := sortedSet{k}
+	w.SortedSet(z.size())
+	for member, score := range z.members() {
+		w.Scored(member, score)
+	}
+}
+
+func dumpID(id streamID) rdb.StreamID { return rdb.StreamID{Millis: id.ms, Sequence: id.seq} }
+
+func dumpStream(c *call, k *key, w *rdb.PayloadWriter) {
+	s, err := c.stream(k.name)
+	if err != nil {
+		c.abort(errDamaged)
+	}
+	rest := &rdb.Stream{Last: dumpID(s.lastID), Added: s.entriesAdded, DeletedMax: dumpID(s.maxDeletedID)}
+	for g := range s.groups() {
+		rest.Groups = append(rest.Groups, dumpGroup(g))
+	}
+	w.Stream(rest, s.length, func(yield func(rdb.Entry) bool) {
+		n, held := 0, c.held
+		for key, value := range s.all(s.entries()) {
+			entry := rdb.Entry{ID: dumpID(streamIDOfKey(key))}
+			for fields := streamRecord(value); len(fields) > 0; {
+				entry.Pairs = append(entry.Pairs, fields.bytes())
+			}
+			if c.hold(value); !yield(entry) {
+				return
+			}
+			if n++; n%rdb.NodeEntriesMax == 0 {
+				c.held = held
+			}
 		}
-	}
-	panic("rediseval: XINFO has no field " + name)
+	})
 }
 
-func dumpID(v resp.Value) (id rdb.StreamID) {
-	millis, sequence, _ := bytes.Cut(v.Bytes, []byte("-"))
-	id.Millis, _ = strconv.ParseUint(string(millis), 10, 64)
-	id.Sequence, _ = strconv.ParseUint(string(sequence), 10, 64)
-	return id
-}
-
-func dumpStream(c *call, k *key) []byte {
-	info := c.readBy([][]byte{[]byte("xinfo"), []byte("stream"), k.name, []byte("full"), []byte("count"), []byte("0")})
-	s := &rdb.Stream{Last: dumpID(infoField(info, "last-generated-id")), Added: infoField(info, "entries-added").Int,
-		DeletedMax: dumpID(infoField(info, "max-deleted-entry-id"))}
-	for _, e := range infoField(info, "entries").Elements {
-		s.Entries = append(s.Entries, rdb.Entry{ID: dumpID(e.Elements[0]), Pairs: bytesOfElements(e.Elements[1])})
-	}
-	for _, group := range infoField(info, "groups").Elements {
-		g := rdb.Group{Name: infoField(group, "name").Bytes, Last: dumpID(infoField(group, "last-delivered-id")),
-			Read: -1}
-		if read := infoField(group, "entries-read"); !read.IsNull() {
-			g.Read = read.Int
+func dumpGroup(g *streamGroup) rdb.Group {
+	group := rdb.Group{Name: g.name, Last: dumpID(g.lastID), Read: g.entriesRead}
+	for consumer := range g.consumers() {
+		dumped := rdb.Consumer{Name: consumer.name, Seen: consumer.seen, Active: consumer.active}
+		for k := range g.s.all(g.ownedSpan(consumer.name)) {
+			g.s.c.hold(nil)
+			p, _ := g.pending(streamIDOfKey(k))
+			dumped.Pending = append(dumped.Pending,
+				rdb.Pending{ID: dumpID(p.id), Delivered: p.delivered, Deliveries: p.deliveries})
 		}
-		for _, consumer := range infoField(group, "consumers").Elements {
-			g.Consumers = append(g.Consumers, dumpConsumer(consumer))
-		}
-		s.Groups = append(s.Groups, g)
+		group.Consumers = append(group.Consumers, dumped)
 	}
-	return rdb.DumpStream(s)
-}
-
-func dumpConsumer(info resp.Value) rdb.Consumer {
-	consumer := rdb.Consumer{Name: infoField(info, "name").Bytes, Seen: infoField(info, "seen-time").Int,
-		Active: infoField(info, "active-time").Int}
-	for _, p := range infoField(info, "pending").Elements {
-		consumer.Pending = append(consumer.Pending,
-			rdb.Pending{ID: dumpID(p.Elements[0]), Delivered: p.Elements[1].Int, Deliveries: p.Elements[2].Int})
-	}
-	return consumer
+	return group
 }
 
 const (
 	errBadPayload = resp.Error("ERR Bad data format")
-	// restoreBytesMax bounds what a payload may expand to. DUMP writes no more, since a reply has the same limit.
+	// restoreBytesMax bounds what a payload may expand to. No log entry holds a larger one.
 	restoreBytesMax = ReplyBytesMax
 	// From unusedFieldTTLsLevel on, RESTORE takes a hash that is encoded with field TTLs and has none.
 	unusedFieldTTLsLevel = 5

@@ -51,6 +51,8 @@ type Request struct {
 	FirstOnly bool
 	// View makes a query read that view of its store.
 	View *store.RangeView
+	// Short ends a query before a command that would hold the store's lock for long. See Outcome.Long.
+	Short bool
 }
 
 // Outcome is what became of a Request.
@@ -63,10 +65,16 @@ type Outcome struct {
 	Missing shard.Slot
 	// Locked means that nothing was done, because the first command needs a locked slot. There are no replies.
 	Locked bool
+	// Long means that nothing was done, because the first command is not Short, and should run on a view. NeedsStore
+	// means that it cannot run on one.
+	Long, NeedsStore bool
 	// Work is what the program has cost, in the unit of EntryWork.
 	Work int64
 	// Expiring means that a query has met a key which has expired by the caller's time, but not yet by the store's.
 	Expiring bool
+
+	// aborted means that the last reply is the reason for a rollback.
+	aborted bool
 }
 
 // Apply runs a program from the log. Only the store's writer may call it.
@@ -88,8 +96,15 @@ func CoversShard(program []byte) bool {
 // Query runs a program that does not write, as of the shard time now, and appends its replies to dst. It may be called
 // from any goroutine.
 func Query(s *store.Store, q *Request, now store.Time, dst []byte) Outcome {
+	return query(s, q, now, dst, nil)
+}
+
+func query(s *store.Store, q *Request, now store.Time, dst []byte, parts *Reply) Outcome {
 	r := newRun(s, q)
 	defer r.release()
+	if r.parts = parts; parts != nil {
+		r.out.Headers = &parts.headers
+	}
 	r.readOnly, r.query, r.shardTime, r.level = true, true, now, store.LevelMax
 	r.stopIfExpiring, r.view = q.StopIfExpiring, q.View
 	o := r.execute(q)
@@ -133,6 +148,8 @@ type program struct {
 	// spent is the work of the transactions that have ended.
 	spent int64
 	out   *resp.Writer
+	// parts takes the reply as it is written, if it is set.
+	parts *Reply
 }
 
 // transaction is the part of a run that starts anew with each transaction.
@@ -142,6 +159,8 @@ type transaction struct {
 	// work may reach workMax.
 	work, workMax int64
 	rand          *rand.Rand
+	// short means that workMax is that of a short read.
+	short bool
 	// spansSlots means that it depends on keys of several slots being in one shard.
 	spansSlots bool
 	// joined means that it holds several commands which need not be atomic.
@@ -172,7 +191,7 @@ func (r *run) release() {
 		r.writer.Buf = nil
 	}
 	r.reader.Close()
-	r.store, r.view, r.first = nil, nil, call{}
+	r.store, r.view, r.parts, r.writer.Headers, r.first = nil, nil, nil, nil, call{}
 	runs.Put(r)
 }
 
@@ -194,6 +213,7 @@ func (r *run) execute(q *Request) Outcome {
 		mark, start := len(r.out.Buf), rest
 		r.out.Protocol, r.readOnly, r.transaction = p.Protocol, r.query, transaction{db: p.Database}
 		err := r.transact(func() {
+			r.setShort(q.Short)
 			if p.Atomic {
 				r.exec(&p)
 				rest = nil
@@ -208,15 +228,22 @@ func (r *run) execute(q *Request) Outcome {
 				rest, join = start, false
 				continue
 			}
+			if long := r.short && (err == errLong || r.work > r.workMax); long && r.query && mark == 0 {
+				return Outcome{Status: store.StatusOK, Long: true}
+			} else if long {
+				err = errReplyTooLarge
+			}
 			missing, crossed := errors.AsType[unservedError](err)
-			if mark > 0 && (crossed || err == errReplyTooLarge || err == errLocked || err == redis.ErrScriptMissing) {
+			if mark > 0 && (crossed || err == errReplyTooLarge || err == errLocked || err == errNeedsStore ||
+				err == redis.ErrScriptMissing) {
 				break // it may succeed elsewhere, alone or later
 			}
 			if err == errLocked {
 				return Outcome{Status: store.StatusOK, Locked: true}
 			}
 			r.out.Error(err.Error())
-			return Outcome{Status: store.StatusOK, Replies: r.out.Buf, Crossed: crossed, Missing: shard.Slot(missing)}
+			return Outcome{Status: store.StatusOK, Replies: r.out.Buf, Crossed: crossed, Missing: shard.Slot(missing),
+				NeedsStore: err == errNeedsStore, aborted: true}
 		}
 		if len(rest) == 0 || q.FirstOnly || r.spent > programWork || len(r.out.Buf) > programReplyBytes {
 			break
@@ -398,24 +425,20 @@ func (r *run) spendPassed() {
 	r.surcharge(items * visitSurcharge * min(1+len(r.keys.all)>>12, 3)) // each is looked up among the written keys
 }
 
-// checkReply aborts the transaction if the replies have outgrown their limit.
-func (r *run) checkReply() {
-	if len(r.out.Buf) > r.replyBytesMax {
-		r.abort(errReplyTooLarge)
-	}
-}
-
 // now is the wall clock in milliseconds. It stands still during a transaction.
 func (r *run) now() int64 { return int64(r.shardTime + r.offset) }
 
 // random gives the same numbers on every replica.
 func (r *run) random() *rand.Rand {
 	if r.rand == nil {
-		seed := uint64(r.shardTime)<<20 ^ uint64(len(r.out.Buf))
-		if r.query {
-			seed = rand.Uint64()
+		switch {
+		case r.parts != nil:
+			r.rand = rand.New(rand.NewPCG(r.parts.seed, 0))
+		case r.query:
+			r.rand = rand.New(rand.NewPCG(rand.Uint64(), 0))
+		default:
+			r.rand = rand.New(rand.NewPCG(uint64(r.shardTime)<<20^uint64(len(r.out.Buf)), uint64(r.tx.Version())))
 		}
-		r.rand = rand.New(rand.NewPCG(seed, uint64(r.tx.Version())))
 	}
 	return r.rand
 }

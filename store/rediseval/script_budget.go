@@ -30,7 +30,7 @@ const (
 	argumentSurcharge = 192
 	prefixSurcharge   = 16       // comparing an argument with one prefix of the caller's rights
 	replySurcharge    = 10       // a byte of a reply, which may be a part of a number
-	parseSurcharge    = 32       // a byte of a reply that another command parses
+	dumpSurcharge     = 32       // a byte of a payload, which may be a whole member
 	keySurcharge      = 1536     // the first use of a key
 	writeSurcharge    = 768      // writing a key or an event, or half a new page, with its share of the commit
 	pageSurcharge     = 1024     // searching a page
@@ -111,7 +111,7 @@ func (h *scriptHost) beginCall(args [][]byte) {
 // endCall gives the script what is left of the budget.
 func (h *scriptHost) endCall() {
 	if h.metered {
-		h.budget.Steps = int((workMax - h.work) / stepWork)
+		h.budget.Steps = int((h.workMax - h.work) / stepWork)
 	}
 	h.granted = h.budget.Steps
 }
@@ -123,14 +123,6 @@ func (r *run) surchargeNumbers(command *redis.Command, args [][]byte) {
 			r.surchargeFloat(arg)
 		}
 	}
-}
-
-// surchargeParse charges for a reply that a command is about to parse. Its smallest floats are slow ones.
-func (r *run) surchargeParse(reply []byte) []byte {
-	if r.metered {
-		r.spend(parseSurcharge*len(reply) + slowFloatWork*min(bytes.Count(reply, []byte("e-3")), workMax/slowFloatWork))
-	}
-	return reply
 }
 
 // surchargeFloat charges for a decimal number that has many digits or a large exponent. strconv may need its slow

@@ -29,10 +29,17 @@ func (c *call) replyString(k *key) {
 
 // replyRange replies with the bytes [from, to) of a string.
 func (c *call) replyRange(k *key, from, to int) {
-	if k.isPagedString() && to-from > c.replyBytesMax {
-		c.abort(errReplyTooLarge)
+	if c.level < store.PagedStringsLevel {
+		c.out.Bulk(k.value[from:to])
+		return
 	}
-	c.out.Bulk(k.readString(from, to))
+	c.expectReply(to - from)
+	c.out.BeginBulk(to - from)
+	for part := range k.stringParts(from, to) {
+		c.out.Buf = append(c.out.Buf, part...)
+		c.checkReply()
+	}
+	c.out.EndBulk()
 }
 
 // replyFlag replies 1 or 0, in either protocol.

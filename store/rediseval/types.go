@@ -10,16 +10,16 @@ import (
 type valueType struct {
 	// encoding is the one in which Redis can keep any value of the type.
 	encoding string
-	// dump returns a key's payload for DUMP.
-	dump func(c *call, k *key) []byte
+	// dump writes a key's payload for DUMP.
+	dump func(c *call, k *key, w *rdb.PayloadWriter)
 }
 
 // valueTypes has a row for each store.Type.
 var valueTypes = [...]valueType{
-	store.TypeString:    {"raw", func(_ *call, k *key) []byte { return rdb.DumpString(k.wholeString()) }},
-	store.TypeList:      {"quicklist", dumpElements(rdb.DumpList)},
-	store.TypeSet:       {"hashtable", dumpElements(rdb.DumpSet)},
+	store.TypeString:    {"raw", dumpString},
+	store.TypeList:      {"quicklist", dumpList},
+	store.TypeSet:       {"hashtable", dumpSet},
 	store.TypeSortedSet: {"skiplist", dumpSortedSet},
-	store.TypeHash:      {"hashtable", dumpElements(rdb.DumpHash)},
+	store.TypeHash:      {"hashtable", dumpHash},
 	store.TypeStream:    {"stream", dumpStream},
 }

@@ -88,7 +88,7 @@ var mayCall = map[string]string{
 	"KV/Position": readers, "KV/Set": writers, "KV/Delete": writers, "KV/Expire": writers, "KV/Persist": writers,
 	"KV/Touch": writers, "KV/Batch": writers, "KV/Atomic": writers, "KV/Pipeline": writers,
 	"KV/CompareAndSet": updaters, "KV/Increment": updaters, "KV/Append": updaters,
-	"Commands/Run": writers, "Commands/Query": readers, "Transactions/Txn": writers,
+	"Commands/Run": writers, "Commands/Query": readers, "Replies/Stream": readers, "Transactions/Txn": writers,
 
 	"Admin/Map": anyUser, "Admin/Status": monitors, "Admin/Usage": monitors, "Admin/Bootstrap": admins,
 	"Admin/Replace": admins, "Admin/Verify": admins, "Admin/Upgrade": admins, "Admin/Configure": admins,
@@ -148,7 +148,7 @@ func sampleRequest(method string) proto.Message {
 		return pipelined(set)
 	case pb.Commands_Run_FullMethodName:
 		return runOf(0, "set app/{t}k v").GetRun()
-	case pb.Commands_Query_FullMethodName:
+	case pb.Commands_Query_FullMethodName, pb.Replies_Stream_FullMethodName:
 		return &pb.QueryRequest{Key: appKey, Program: runOf(0, "get app/{t}k").GetRun().GetProgram()}
 	case pb.KV_Scan_FullMethodName, pb.KV_ScanView_FullMethodName:
 		return &pb.ScanRequest{Start: []byte("app/"), End: []byte("app0")}

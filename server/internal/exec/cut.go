@@ -75,8 +75,9 @@ func (s *Snapshot) Query(key, program []byte) ([]byte, error) {
 	}
 	limits := &s.call.cfg.Limits
 	o := rediseval.Query(s.frozen.Store(), &rediseval.Request{View: s.frozen, Slot: shard.SlotOf(key), Program: program,
-		Rights: r.rights, ValueBytesMax: limits.Sizes.ValueBytesMax, ReplyBytesMax: limits.replyBytesMax(),
-		Offset: s.view.reader.WallOffset(), Locks: rediseval.IgnoreLocks}, 0, nil)
+		Rights: r.rights, ValueBytesMax: limits.Sizes.ValueBytesMax,
+		ReplyBytesMax: min(limits.BatchBytesMax, replyBytesMax),
+		Offset:        s.view.reader.WallOffset(), Locks: rediseval.IgnoreLocks}, 0, nil)
 	if o.Status != store.StatusOK {
 		return nil, store.ErrOpInvalid
 	}

@@ -190,6 +190,14 @@ func (g *ReadGroup) TryOpen(ctx context.Context) (View, error) {
 	return g.target.open(ctx, d)
 }
 
+// Only returns a group with one of the reads.
+func (g *ReadGroup) Only(i int) *ReadGroup {
+	one := *g
+	one.Reads = []Read{g.Reads[i]}
+	one.CopyKeys()
+	return &one
+}
+
 // Deadline returns the latest deadline of the group's reads.
 func (g *ReadGroup) Deadline() time.Time {
 	latest := g.Reads[0].Deadline

@@ -9,6 +9,7 @@ import (
 	"github.com/ostraka-db/ostraka/server/internal/reqerr"
 	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
+	"github.com/ostraka-db/ostraka/store/rediseval"
 )
 
 // A program is Redis commands for one shard. redis.Rights.Lacks decides from their rows which of them the caller may
@@ -16,7 +17,7 @@ import (
 // same way about the commands of a script, by the caller's rights, which then travel with the program.
 
 // replyBytesMax bounds the replies to one program, so that they fit into a message.
-func (l *Limits) replyBytesMax() int { return min(l.BatchBytesMax, EntryValuesMax) }
+const replyBytesMax = rediseval.ReplyBytesMax
 
 // checkRun also stamps the operation with the caller's rights and this node's limits.
 func (c *Call) checkRun(op *store.Op) error {
@@ -29,7 +30,7 @@ func (c *Call) checkRun(op *store.Op) error {
 	}
 	limits := &c.cfg.Limits
 	op.Old, op.Grows = rights, flags&redis.Grows != 0
-	op.ValueBytesMax, op.Delta = limits.Sizes.ValueBytesMax, int64(limits.replyBytesMax())
+	op.ValueBytesMax, op.Delta = limits.Sizes.ValueBytesMax, int64(replyBytesMax)
 	return op.Validate()
 }
 
@@ -93,7 +94,7 @@ func (k *programCheck) loadRights() (err error) {
 	return err
 }
 
-var watchCommand = redis.Named("watch")
+var watchCommand, restoreCommand = redis.Named("watch"), redis.Named("restore")
 
 func (k *programCheck) checkWatched(p *redis.Program) error {
 	if len(p.Watched) > 0 && !p.Atomic {
@@ -142,6 +143,9 @@ func (k *programCheck) checkCommand(db int, command *redis.Command, args [][]byt
 		if err := k.checkKey(args[key.Index]); err != nil {
 			return err
 		}
+	}
+	if command == restoreCommand { // its payload holds many values, which the evaluator checks
+		return nil
 	}
 	for _, arg := range args {
 		// A small value limit must not refuse the command's own words, or its keys.

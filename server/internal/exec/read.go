@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,9 @@ type Read struct {
 	Kind ReadKind
 	// coversShard is set for a query about all keys of its shard, which must see exactly the slots of the map.
 	coversShard bool
-	Key         []byte
+	// ReplyBytesMax lowers the limit of a ReadQuery, unless it is 0.
+	ReplyBytesMax uint32
+	Key           []byte
 	// Program is the encoded redis.Program of a ReadQuery, and rights are its caller's; see checkProgram.
 	Program []byte
 	rights  []byte
@@ -166,8 +169,8 @@ func (v *View) appendString(dst []byte, p *store.PagedString) ([]byte, error) {
 }
 
 func (v *View) query(r *Read, dst []byte) ([]byte, error) {
-	limits := v.limits
-	replies, err := v.reader.Query(r.Key, r.Program, r.rights, limits.Sizes.ValueBytesMax, limits.replyBytesMax(), dst)
+	limit := int(min(cmp.Or(r.ReplyBytesMax, replyBytesMax), replyBytesMax))
+	replies, err := v.reader.Query(r.Key, r.Program, r.rights, v.limits.Sizes.ValueBytesMax, limit, dst)
 	if err == nil && r.coversShard {
 		err = v.reader.CheckSlots(v.slotsVersion)
 	}

@@ -32,6 +32,7 @@ type Reader interface {
 	AppendString(dst []byte, p *store.PagedString) ([]byte, error)
 	Peek(key []byte) (m store.Meta, ok bool, err error)
 	Query(key, program, rights []byte, valueBytesMax, replyBytesMax int, dst []byte) ([]byte, error)
+	OpenReply(key, program, rights []byte, valueBytesMax int) (*raftfsm.Reply, error)
 	OnWait(func())
 	TTL(store.Meta) time.Duration
 	WallOffset() store.Time

@@ -90,7 +90,7 @@ type keyReadRequest interface {
 func decodeKeyRead(r keyReadRequest, kind exec.ReadKind) exec.Read {
 	read := exec.Read{Kind: kind, Key: r.GetKey()}
 	if query, ok := r.(*pb.QueryRequest); ok {
-		read.Program = query.GetProgram()
+		read.Program, read.ReplyBytesMax = query.GetProgram(), query.GetReplyBytesMax()
 	}
 	return read
 }

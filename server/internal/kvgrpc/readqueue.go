@@ -163,6 +163,10 @@ func (p *pipeline) answer(g *openGroup, limit raftfsm.DelayLimit, turn bool) (qu
 		}
 		g.view.Prefetch(g.Reads, g.answered)
 		err := out.read(&g.view, read, g.Received)
+		if errors.Is(err, raftfsm.ErrLongRead) {
+			p.serveApart(g.Only(g.answered))
+			continue
+		}
 		if waits = errors.Is(err, raftfsm.ErrWouldWait); waits {
 			break
 		}

@@ -21,8 +21,11 @@ type batch struct {
 	// outage is why a command was not served. Those that arrived with it are refused too: a client that retries the
 	// first would otherwise repeat them, or see them done out of order.
 	outage error
-	// onReply is conn.onReply, bound in advance to save an allocation.
+	// inParts means that a part of the next reply has been written.
+	inParts bool
+	// onReply and onPart are the methods of conn, bound in advance to save an allocation.
 	onReply func(raw []byte, err error)
+	onPart  func(part []byte)
 }
 
 type batched struct {
@@ -61,6 +64,7 @@ func (c *conn) runBatch() {
 		effects := c.events.Before(c.ctx, &b.program)
 		o := client.DoOptions{Shards: c.shards, OneShard: c.cluster, OrderPerKey: c.server.cfg.OrderPerKey && !c.cluster}
 		o.Stale = b.stale && !c.events.Tracks() // a replica's value may be older than its last invalidation
+		o.Parts = b.onPart
 		cluster.DoAllWith(c.ctx, &b.program, o, b.onReply)
 		effects.After(c.ctx)
 	}
@@ -72,11 +76,31 @@ func (c *conn) stamp(p *redis.Program) {
 	p.Database, p.Protocol, p.TrimStep = c.db, c.protocol, uint16(c.server.trimStep.Load())
 }
 
+func (c *conn) onPart(part []byte) {
+	if b := &c.batch; !b.commands[b.answered].silent {
+		c.out.Buf, b.inParts = append(c.out.Buf, part...), true
+		c.flushIfLarge()
+	}
+}
+
+// cutReply closes a connection that has got half a reply: an error would pass for an element of it.
+func (c *conn) cutReply(why error) {
+	if c.ctx.Err() == nil {
+		c.server.warn("closing a Redis connection whose reply was cut short",
+			"client", c.socket.RemoteAddr().String(), "error", why)
+	}
+	c.cancel()
+	c.socket.Close()
+}
+
 func (c *conn) onReply(raw []byte, err error) {
 	b := &c.batch
 	command, start := b.commands[b.answered], len(c.out.Buf)
 	b.answered++
-	if err != nil {
+	if err != nil && b.inParts {
+		c.cutReply(err)
+	}
+	if b.inParts = false; err != nil {
 		c.out.Error(c.errorText(c.noteFailure(err)))
 	} else {
 		c.appendReply(raw, command.cmd, b.program.Commands[command.offset:], command.receivers)

@@ -100,7 +100,7 @@ func newConn(s *Server, raw net.Conn, cluster bool) *conn {
 	c := &conn{server: s, cluster: cluster, opened: time.Now(), socket: newSocket(raw, &s.buffered)}
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
 	c.state = state{protocol: resp.RESP2, queued: -1, lastActive: c.opened}
-	c.stream, c.shown, c.batch.onReply = c.socket, c.state, c.onReply
+	c.stream, c.shown, c.batch.onReply, c.batch.onPart = c.socket, c.state, c.onReply, c.onPart
 	if cluster {
 		c.shards = s.owns
 	}

@@ -279,6 +279,10 @@ func (r reader) Query(_, program, _ []byte, _, _ int, dst []byte) ([]byte, error
 	return append(dst, program...), nil
 }
 
+func (r reader) OpenReply(_, _, _ []byte, _ int) (*raftfsm.Reply, error) {
+	return nil, store.ErrOpInvalid
+}
+
 func (r reader) Scan(from, to []byte, _ bool, limit int,
 	fn func(key, value []byte, m store.Meta) bool) ([]byte, bool) {
 	return r.store.Scan(from, to, limit, 0, fn)
