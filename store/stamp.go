@@ -18,12 +18,30 @@ func (tx *Tx) Stamp(slot uint16, key []byte) Stamp {
 }
 
 func (s *Store) stampLocked(slot uint16, key []byte) Stamp {
-	t := s.served(slot)
+	t, hash := s.served(slot), s.index.Hash(key)
 	var r record // zero if the key is absent
-	if s.lookUpLocked(t, s.index.Hash(key), key, &r) == Present {
+	if s.lookUpLocked(t, hash, key, &r) == Present {
 		return Stamp{true, r.version}
 	}
-	return Stamp{false, max(r.version, t.removed, s.removedBefore)}
+	removed := t.removed
+	if s.removedByHash != nil {
+		removed = min(removed, s.removedByHash[hash%removedBuckets])
+	}
+	return Stamp{false, max(r.version, removed, s.removedBefore)}
+}
+
+// removedBuckets keeps an absent key's stamp from changing with each removal in its slot, which may be a whole database.
+const removedBuckets = 4096
+
+func (s *Store) noteRemovedLocked(t *table, hash uint64, r *record) {
+	if isInternal(r.key) || s.partial != nil { // nobody asks for their stamps
+		return
+	}
+	if s.removedByHash == nil {
+		s.removedByHash = new([removedBuckets]Version)
+	}
+	bucket := &s.removedByHash[hash%removedBuckets]
+	t.removed, *bucket = max(t.removed, r.version), max(*bucket, r.version)
 }
 
 func (v *RangeView) stamp(slot uint16, key []byte) Stamp {

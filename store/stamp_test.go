@@ -27,6 +27,14 @@ func TestStampsShowEveryWrite(t *testing.T) {
 		changes bool
 	}{
 		{"another key is written", func() { put([]byte("other"), 0) }, false},
+		{"another key of the slot comes and goes", func() {
+			other := []byte("gone")
+			for s.index.Hash(other)%removedBuckets == s.index.Hash(key)%removedBuckets {
+				other = append(other, '+')
+			}
+			put(other, 0)
+			write(func(tx *Tx) { tx.Delete(slot, other) })
+		}, false},
 		{"it comes and goes", func() { put(key, 0); remove() }, true},
 		{"it comes and expires", func() { put(key, 10); s.SetTime(10) }, true},
 		{"it is reaped", func() { s.Reap(slot, 10, 100) }, false},

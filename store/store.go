@@ -23,6 +23,8 @@ type Store struct {
 	mu      lock
 	time    Time
 	version Version // of the latest write; >= that of every record
+	// removedByHash is like tableState.removed, by the hash of the key. It is nil until a key is removed.
+	removedByHash *[removedBuckets]Version
 	// removedBefore stands in for tableState.removed where that is not known: before a snapshot, or a slot's arrival.
 	removedBefore Version
 	owned         slotSet  // the slots that are served

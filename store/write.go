@@ -160,7 +160,7 @@ func (s *Store) removeLocked(t *table, hash uint64, r *record) {
 		s.noteOrphanLocked(r, nil)
 	}
 	checksum := r.checksum()
-	t.removed = max(t.removed, r.version)
+	s.noteRemovedLocked(t, hash, r)
 	t.counts.add(r.key, -1)
 	t.stats.subtract(r, checksum)
 	s.stats.subtract(r, checksum)

@@ -30,6 +30,7 @@ type transaction struct {
 	program  redis.Program
 	commands []queuedCommand
 	watched  map[watchedKey]bool
+	absent   []absentKeys
 	// bytes is about the memory that all of it takes.
 	bytes int
 	// failed means that a command could not be queued.
@@ -48,11 +49,6 @@ type queuedCommand struct {
 	receivers int64
 }
 
-type watchedKey struct {
-	db   int
-	name string
-}
-
 func (c *conn) endTransaction() { c.tx, c.queued = transaction{}, -1 }
 
 func multi(c *conn, args [][]byte) error {
@@ -68,44 +64,6 @@ func discard(c *conn, args [][]byte) error {
 		return resp.Error("ERR DISCARD without MULTI")
 	}
 	c.endTransaction()
-	return replyOK(c, args)
-}
-
-func unwatch(c *conn, args [][]byte) error {
-	c.endTransaction()
-	return replyOK(c, args)
-}
-
-// watch reads the keys' versions, which become the transaction's conditions.
-func watch(c *conn, args [][]byte) error {
-	if c.queued >= 0 {
-		return resp.Error("ERR WATCH inside MULTI is not allowed")
-	}
-	tx, keys, p := &c.tx, args[1:], redis.Program{Database: c.db}
-	for _, key := range keys {
-		p.Commands = resp.AppendCommand(p.Commands, []byte("keyversion"), key)
-	}
-	if tx.bytes+2*len(p.Commands)+entryBytes*len(keys) > commandBytesMax {
-		return errTransactionSize
-	}
-	if tx.watched == nil {
-		tx.watched = make(map[watchedKey]bool)
-	}
-	err := c.do(&p, func(raw []byte) error {
-		version, err := intOf(raw)
-		if key := (watchedKey{c.db, string(keys[0])}); err == nil && !tx.watched[key] {
-			tx.watched[key], tx.bytes = true, tx.bytes+2*len(key.name)+entryBytes
-			tx.program.Watched = append(tx.program.Watched,
-				redis.Watch{Database: c.db, Key: []byte(key.name), Version: uint64(version)})
-		}
-		keys = keys[1:]
-		return err
-	})
-	if err != nil {
-		// A client that has pipelined the transaction behind this command must not see it commit unguarded.
-		tx.failed = true
-		return err
-	}
 	return replyOK(c, args)
 }
 
@@ -145,6 +103,13 @@ func exec(c *conn, _ [][]byte) error {
 	c.endTransaction()
 	if tx.failed {
 		return resp.Error("EXECABORT Transaction discarded because of previous errors.")
+	}
+	if written, err := c.anyWritten(tx.absent); err != nil {
+		c.failTransaction(len(tx.commands), c.errorText(err))
+		return nil
+	} else if written {
+		c.out.NullArray()
+		return nil
 	}
 	p := &tx.program
 	p.Atomic = true
