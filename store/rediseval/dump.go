@@ -168,7 +168,7 @@ func restore(c *call) error {
 	}
 	existed := k.exists
 	if k.delete(); deadline == 0 || deadline > c.now() {
-		c.rebuild(commands)
+		c.rebuild(c.restoreInBulk(k, commands))
 		k.setDeadline(deadline)
 		c.notify('g', "restore", k)
 	} else if existed {

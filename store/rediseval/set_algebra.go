@@ -72,6 +72,7 @@ type setOperation func(*operands) iter.Seq2[[]byte, float64]
 
 func union(o *operands) iter.Seq2[[]byte, float64] {
 	o.sortBySize()
+	o.expectHeld(2 * o.sets[len(o.sets)-1].size()) // here, and by the caller
 	var result []scoredMember
 	positions := map[string]int{}
 	for _, s := range o.sets {
@@ -111,10 +112,19 @@ func intersection(o *operands) iter.Seq2[[]byte, float64] {
 }
 
 func difference(o *operands) iter.Seq2[[]byte, float64] {
+	left := o.sets[0].size()
+	for _, s := range o.sets[1:] {
+		left -= s.size()
+	}
+	o.expectHeld(left)
+	gathered, others := o.gatherSmallSets()
 	return func(yield func([]byte, float64) bool) {
 	candidates:
 		for member, score := range o.sets[0].members() {
-			for _, s := range o.sets[1:] {
+			if gathered[string(member)] {
+				continue
+			}
+			for _, s := range others {
 				if _, found := o.lookUp(s, member); found {
 					continue candidates
 				}
@@ -123,6 +133,31 @@ func difference(o *operands) iter.Seq2[[]byte, float64] {
 				return
 			}
 		}
+	}
+}
+
+// gatherSmallSets unites the sets that are much smaller than the first, so that subtracting many of them costs their
+// sizes, and not a lookup in each for every member. It leaves most of the command's memory to the result.
+func (o *operands) gatherSmallSets() (gathered map[string]bool, others []weightedSet) {
+	gathered = map[string]bool{}
+	for _, s := range o.sets[1:] {
+		if o.c.level < bulkLevel || s.size() > o.sets[0].size()/8 || o.c.held > heldBytesMax/8 {
+			others = append(others, s)
+			continue
+		}
+		for member := range s.members() {
+			o.c.spend(memberWork + len(member))
+			o.c.hold(member)
+			gathered[string(member)] = true
+		}
+	}
+	return gathered, others
+}
+
+// expectHeld aborts the transaction before the work if the command could not hold so many members.
+func (o *operands) expectHeld(members int) {
+	if o.c.level >= bulkLevel && members*heldMemberBytes > heldBytesMax {
+		o.c.abort(errTooMuchWork)
 	}
 }
 

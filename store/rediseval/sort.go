@@ -99,7 +99,7 @@ func (c *call) sortItems(k *key, o *sortOptions) (items []sortItem, err error) {
 		return nil, nil
 	}
 	n, start, stop := int(k.length), []byte("0"), []byte("-1")
-	if c.level >= 5 && o.unsorted && (k.typ == store.TypeList || k.typ == store.TypeSortedSet) {
+	if c.level >= bulkLevel && o.unsorted && (k.typ == store.TypeList || k.typ == store.TypeSortedSet) {
 		s := span{0, n}.outer(k.length-min(max(o.offset, 0), k.length), !o.descending)
 		if o.count >= 0 {
 			s = s.outer(o.count, o.descending)
@@ -239,7 +239,7 @@ func (c *call) deliverSorted(values [][]byte, destination []byte) {
 }
 
 func (c *call) fillList(k *key, values [][]byte) {
-	if c.level < 5 {
+	if c.level < bulkLevel {
 		for i, value := range values {
 			k.tree.InsertAt(i, nil, value)
 		}
