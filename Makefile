@@ -75,6 +75,9 @@ test-seeds: ## run the seeds in .ci/seeds, which once failed
 test-invariants: ## run the store's model tests with invariant checks on each write
 	$(GOTEST) -tags invariants ./store -run 'Churn$$|RandomOperations|Compact|Invariants'
 
+test-complexity: ## compare each Redis command's work on a thousand and on a million elements (3 min)
+	OSTRAKA_TEST_LONG=1 $(GOTEST) -v -timeout 30m ./store/rediseval -run '^TestWorkFollowsComplexity$$'
+
 test-once: ## check exactly-once writes under faults: INCREMENTS (2000000)
 	OSTRAKA_TEST_INCREMENTS=$(or $(INCREMENTS),2000000) go test ./cmd/ostraka/e2e -run '^TestExactlyOnce$$' -v -count 1 -timeout 60m
 

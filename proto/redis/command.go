@@ -68,6 +68,8 @@ type Command struct {
 	Index int
 	// Merge is set if the command may run on several shards: split by key if it is PerKey, and otherwise Broadcast.
 	Merge Merge
+	// Complexity means something only if the command UsesData.
+	Complexity Complexity
 
 	traits     trait
 	keys       []keySpec

@@ -21,11 +21,14 @@ error texts are those of Redis 7.2, apart from the differences in the tables and
 
 - Outside of transactions and scripts, commands marked *split* run on each shard that they concern, and are atomic on
   each. On the cluster port, and below format level 5, [more is split or refused](redis.md#where-crossslot-remains).
-- Keys and strings are bounded by the cluster's key and value limits, not by 512 MB.
+- A key, and a string that is written whole, are bounded by the cluster's limits. A string that grows by parts reaches
+  512 MiB.
 - A command, transaction or script that exceeds the limit on its work or on its reply fails, and writes nothing.
 - Where Redis leaves an order or a random choice undefined, Ostraka's is another.
 - What a user may run, and what a reply conceals from one who may only write, is under [Roles](users.md#roles).
 - Commands marked *write* go through the replicated log. Those marked *grows* are refused when memory is full.
+- The cost is an upper bound, for each argument. N counts the elements of the keys, the bytes of the strings, or the
+  keys of the database; M those that a range or count selects. Collections are trees, so Redis's O(1) is log N here.
 `
 
 var groupTitles = map[string]string{
@@ -44,10 +47,14 @@ func manual() string {
 		if c.Group != group {
 			group = c.Group
 			page = fmt.Appendf(page, "\n## %s\n\n", groupTitles[group])
-			page = append(page, "| Command | Purpose | Kind | Differences |\n|---|---|---|---|\n"...)
+			page = append(page, "| Command | Purpose | Kind | Cost | Differences |\n|---|---|---|---|---|\n"...)
 		}
 		name := strings.ToUpper(strings.ReplaceAll(c.Name, "|", " "))
-		page = fmt.Appendf(page, "| `%s` | %s | %s | %s |\n", name, c.Summary, marks(c), c.Differences)
+		cost := ""
+		if c.UsesData() {
+			cost = c.Complexity.String()
+		}
+		page = fmt.Appendf(page, "| `%s` | %s | %s | %s | %s |\n", name, c.Summary, marks(c), cost, c.Differences)
 	}
 	return string(page)
 }

@@ -1,9 +1,10 @@
 package redis
 
 // This file has the words in which the rows of table_*.go are written. After its name, arity, flags and summary, a row
-// lists its columns in any order: keys (keys.go), routing (routing.go), a timeout (wait.go), and those below.
+// lists its columns in any order: keys (keys.go), routing (routing.go), a timeout (wait.go), the complexity
+// (complexity.go), and those below.
 //
-//	row("lpop", -2, Write, "Pop the first elements", at(1, pop), fast)
+//	row("lpop", -2, Write, "Pop the first elements", at(1, pop), fast, Ranged)
 
 // column is one fact about a command.
 type column interface{ addTo(c *Command) }

@@ -20,9 +20,9 @@ var serverCommands = group("server",
 	row("config|set", -4, Local|NoScript, "Change settings", admin|anytime, onNodes(succeeded)),
 	help("config"),
 	row("dbsize", 1, Keyspace, "Count the database's keys", MergeSum, fast),
-	row("flushall", -1, Write|Keyspace, "Delete the keys of all databases", MergeSame, allDatabases, dangerous).
+	row("flushall", -1, Write|Keyspace, "Delete the keys of all databases", MergeSame, allDatabases, dangerous, Linear).
 		differs("It deletes in steps, between which other commands run. In a transaction or script it is atomic."),
-	row("flushdb", -1, Write|Keyspace, "Delete the database's keys", MergeSame, dangerous).
+	row("flushdb", -1, Write|Keyspace, "Delete the database's keys", MergeSame, dangerous, Linear).
 		differs("It deletes in steps, between which other commands run. In a transaction or script it is atomic."),
 	row("flushstep", 3, Write|Keyspace|Internal, "Delete some of a shard's keys, from a cursor on", allDatabases),
 	row("info", -1, Local, "Get facts and statistics", dangerous|anytime|random, onShards("special")).
