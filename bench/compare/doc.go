@@ -42,6 +42,12 @@
 //
 //	go run . -failovers 50
 //
+// # Large keys
+//
+// With -big-keys, one client runs the cases of bigkeycases.go, once each, against one shard of three replicas and
+// one Redis that syncs every write. The table has the wall time and the CPU time of a replica, as the mean and for the
+// busiest, with their ratios to Redis's. A case that is refused has the error in place of its figures.
+//
 // # Reading the code
 //
 // run.go has the plan; system.go what a system must be able to do, with etcd.go, redis.go and ostraka.go as the three.

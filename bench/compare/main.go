@@ -39,7 +39,7 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err == nil && opts.failovers > 0 {
 		return exitStatus(ctx, compareFailovers(ctx, opts, stdout, stderr), stderr)
 	}
-	if err == nil && (opts.redisProtocol || opts.bullMQ != "") {
+	if err == nil && (opts.redisProtocol || opts.bigKeys || opts.bullMQ != "") {
 		return exitStatus(ctx, compareProtocol(ctx, opts, stdout, stderr), stderr)
 	}
 	var result *report

@@ -44,6 +44,8 @@ type options struct {
 	failovers int
 	// redisProtocol runs redis-benchmark against Ostraka's Redis port and Redis instead.
 	redisProtocol bool
+	// bigKeys measures the cases of bigkeycases.go instead, and quick shrinks them.
+	bigKeys, quick bool
 	// bullMQ is the path of the example that compares jobs a second instead; empty: none.
 	bullMQ      string
 	redisServer string
@@ -114,7 +116,9 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	set.IntVar(&opts.failovers, "failovers", 0, "instead of throughput, measure how long writes stall after this many kills of etcd's and Ostraka's leaders")
 	set.BoolVar(&opts.redisProtocol, "redis-protocol", false, "instead, drive Ostraka's Redis port and Redis with the same redis-benchmark")
 	set.StringVar(&opts.bullMQ, "bullmq", "", "instead, compare BullMQ's jobs a second with this `script`: docs/examples/bullmq/example.js")
-	quick := set.Bool("quick", false, "a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
+	set.BoolVar(&opts.bigKeys, "big-keys", false, "instead, compare commands on large keys and databases with Redis")
+	set.BoolVar(&opts.quick, "quick", false,
+		"a smoke test: one short round at 64 callers, over 1000 keys, unless other flags say more")
 
 	if err := set.Parse(args); err != nil {
 		if err == flag.ErrHelp {
@@ -128,7 +132,10 @@ func parseOptions(args []string, stdout io.Writer) (*options, error) {
 	if set.NArg() > 0 {
 		return nil, usagef("%q is not a flag", set.Arg(0))
 	}
-	if *quick {
+	if opts.bigKeys && opts.shards == 0 {
+		opts.shards = 1 // so that each node is one replica
+	}
+	if opts.quick {
 		given := make(map[string]bool)
 		set.Visit(func(f *flag.Flag) { given[f.Name] = true })
 		for name, value := range map[string]string{

@@ -62,6 +62,9 @@ func compareProtocol(ctx context.Context, opts *options, stdout, progress io.Wri
 	if err != nil {
 		return err
 	}
+	if opts.bigKeys {
+		return errors.Join(c.bigKeyRows(ctx, progress), c.finish(ctx))
+	}
 	fmt.Fprintf(c.table, "\tOstraka\tRedis %s\tratio (range)\n", c.replicated.version)
 	if opts.bullMQ != "" {
 		rate := func(address string) (float64, error) { return c.jobRate(ctx, address) }

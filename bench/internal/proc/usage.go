@@ -7,19 +7,20 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 )
 
 // tick is the unit of CPU time in /proc (USER_HZ, 100 on every Linux that Go runs on).
 const tick = 10 * time.Millisecond
 
-// CPUTime is the user and system time of a process.
+// CPUTime is the user and system time of a process. It reads its CPU clock, which is finer than /proc's ticks.
 func CPUTime(pid int) (time.Duration, error) {
-	p, err := procfs.NewProc(pid)
-	if err != nil {
-		return 0, err
+	if pid <= 0 { // 0 would be this process
+		return 0, syscall.ESRCH
 	}
-	stat, err := p.Stat()
-	return time.Duration(stat.UTime+stat.STime) * tick, err
+	var used unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|2), &used) // the ID that clock_getcpuclockid returns on Linux
+	return time.Duration(used.Nano()), err
 }
 
 // OwnCPUTime is CPUTime of this process, to the microsecond.
