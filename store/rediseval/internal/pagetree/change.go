@@ -63,12 +63,12 @@ func (t *Tree) SetAt(i int, value []byte) {
 }
 
 // DeleteRange removes the entries at positions [from, to). It does not read the leaves that it removes whole.
-func (t *Tree) DeleteRange(from, to int) { t.deleteRange(from, to, t.free) }
+func (t *Tree) DeleteRange(from, to int) { t.deleteRange(from, to, false, t.free) }
 
 // CutRange is DeleteRange in O(log n). It leaves the subtrees that it removes whole for the caller to free, and returns
 // the numbers of their roots, which are interior pages, and how many entries are under them.
 func (t *Tree) CutRange(from, to int) (roots []uint32, entries int) {
-	t.deleteRange(from, to, func(p page, value []byte) {
+	t.deleteRange(from, to, true, func(p page, value []byte) {
 		if p.level() <= 1 {
 			t.free(p, value)
 			return
@@ -109,24 +109,31 @@ func (t *Tree) DeleteInLeaf(from, to int, drop func(key, value []byte) bool) (de
 	return deleted, kept
 }
 
-// deleteRange calls free for each entry that it takes out of a page.
-func (t *Tree) deleteRange(from, to int, free func(p page, value []byte)) {
+// deleteRange calls free for each entry that it takes out of a page. edgesLast removes whole subtrees before the one
+// in which the range begins. Otherwise what is left of that one may be merged with each of them in turn.
+func (t *Tree) deleteRange(from, to int, edgesLast bool, free func(p page, value []byte)) {
 	t.checkRange(from, to)
 	var steps [depthTypical]step
 	for from < to {
-		to -= t.deleteRun(t.seekRank(steps[:0], from), to-from, free)
+		to -= t.deleteRun(t.seekRank(steps[:0], from), to-from, edgesLast, free)
 	}
 }
 
 // deleteRun removes up to limit leaf entries from the end of path on, as a run of entries of the highest page that
 // has such a run. It returns how many leaf entries that was.
-func (t *Tree) deleteRun(path path, limit int, free func(p page, value []byte)) (deleted int) {
+func (t *Tree) deleteRun(path path, limit int, edgesLast bool, free func(p page, value []byte)) (deleted int) {
 	for depth, s := range path {
+		room := limit
+		if edgesLast && s.skip > 0 {
+			_, value, next := s.entry()
+			room -= s.page.weight(value) - s.skip
+			s.at, s.skip = next, 0
+		}
 		end := s.at
 		for s.skip == 0 && end < len(s.page) {
 			_, value, next := s.page.entry(end)
 			weight := s.page.weight(value)
-			if weight > limit-deleted {
+			if weight > room-deleted {
 				break
 			}
 			free(s.page, value)
