@@ -28,7 +28,8 @@ const (
 // Item is a key returned by [Client.Scan].
 type Item struct {
 	Key []byte
-	// Value is nil with KeysOnly, and for a collection.
+	// Value is nil with KeysOnly, and for a collection. A string that Redis commands have grown above the value limit
+	// appears as a collection of the Type "string", with its Length in bytes.
 	Value []byte
 	// Type is "list", "set", "zset", "hash" or "stream" for a collection, and Length the number of its members. Both
 	// are zero for a key with a value.

@@ -101,7 +101,7 @@ func (s shell) fillCollections() {
 	many, scored := strings.Join(members, " "), strings.Join(pairs, " ")
 	s.must(strings.Join([]string{"set plain 1", `do set "" nameless`, "do rpush list " + many, "do expire list 9000",
 		`do sadd set $'\xff' ` + many, "do zadd zset " + scored, "do --db 3 hset hash " + scored,
-		"do --db 3 set plain 3 ex 9000", `do --db 15 rpush "" a`,
+		"do setbit plain 200000 1", "do --db 3 set plain 3 ex 9000", `do --db 15 rpush "" a`,
 		"do xadd stream 1-1 a b", "do xadd stream 2-1 c d e f", "do xadd stream 3-1 g h", "do xdel stream 3-1",
 		"do xgroup create stream g 0", "do xreadgroup group g reader count 1 streams stream '>'",
 		"do xgroup createconsumer stream g idle", "do xgroup create empty g $ mkstream"}, "\n"), "repl")
@@ -148,6 +148,21 @@ func TestExportAndImportCollections(t *testing.T) {
 		if got := to.run(bad, "import -"); got.code != exitError || !strings.Contains(got.errOut, "line 1") {
 			t.Errorf("%s: %+v", bad, got)
 		}
+	}
+}
+
+func TestLongStringsAreExportedAndBackedUp(t *testing.T) {
+	from, to, target := newShell(t, 1), newShell(t, 1), t.TempDir()
+	from.must("do setrange a 9000000 x\ndo setbit a 1 1\ndo --db 3 setbit b 80000000 0\ndo setrange c 20000 y", "repl")
+	want := from.contents()
+	from.must("", "backup create "+target)
+	to.must("", "backup restore "+target)
+	to.expectContents(want)
+	to.must("", "do flushall")
+	to.must(from.must("", "export"), "import -")
+	to.expectContents(want)
+	if got := to.must("do bitcount a\ndo --db 3 strlen b\ndo bitcount c", "repl"); got != "5\n10000001\n5\n" {
+		t.Errorf("after the import: %q", got)
 	}
 }
 

@@ -383,6 +383,17 @@ func TestBrowsingCollections(t *testing.T) {
 	})
 }
 
+func TestBrowsingALongString(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		args := bytes.Fields([]byte("setrange long 99999999 x"))
+		p := redis.Program{Commands: resp.AppendCommand(nil, args...)}
+		must(c.commands.Run(c.ctx, &pb.RunRequest{Key: args[1], Program: p.Append(nil)}))
+		if code, r := c.local().call("POST value", query{Key: args[1]}); r.Size != 1e8 || len(r.Value) != 64<<10 {
+			c.Errorf("status %d with %d of %d bytes", code, len(r.Value), r.Size)
+		}
+	})
+}
+
 func TestTrafficAndFailures(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		_, r := c.local().call("GET cluster", query{})

@@ -170,6 +170,15 @@ func TestFileIsSafeToRepeat(t *testing.T) {
 	}
 }
 
+func TestLongStringsComeInParts(t *testing.T) {
+	source, f := rdbtest.Start(t, rdbtest.Redis8), newFixture(t)
+	run(source, "SETRANGE long 9000000 end", "SETRANGE long 1048575 edge", "EXPIRE long 1000")
+	if err := f.importFiles(source.Save()); err != nil || len(f.said) > 0 {
+		t.Error(err, f.said)
+	}
+	f.same(source, 0)
+}
+
 func TestSkippedKeysAreNamedAndLeaveNothing(t *testing.T) {
 	source := rdbtest.Start(t, rdbtest.Redis8, "--databases", "20")
 	large := strings.Repeat("x", testValueBytesMax+1)
