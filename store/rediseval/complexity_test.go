@@ -30,6 +30,8 @@ const (
 	fewElements, manyElements = 1000, 1_000_000
 	// workSlack is the work of a few pages. The small dataset may happen to need none.
 	workSlack = 16 << 10
+	// edgeSlack is that of the leaves under an interior page at each end of a removed range, which are freed at once.
+	edgeSlack = 128 << 10
 )
 
 // growthMax is the factor by which the work may grow from fewElements to n. It leaves room for elements that have more
@@ -47,12 +49,12 @@ func TestWorkFollowsComplexity(t *testing.T) {
 		t.Run(d.name, func(t *testing.T) {
 			check := d.checker(t, store.LevelMax, n)
 			for _, command := range splitCommands(d.few) {
-				if err := check(command, redis.Logarithmic); err != nil {
+				if err := check(command, redis.Logarithmic, workSlack); err != nil {
 					t.Error(err)
 				}
 			}
 			for _, command := range splitCommands(d.many) {
-				if err := check(command, rowOf(t, command).Complexity); err != nil {
+				if err := check(command, rowOf(t, command).Complexity, edgeSlack); err != nil {
 					t.Error(err)
 				}
 			}
@@ -63,7 +65,8 @@ func TestWorkFollowsComplexity(t *testing.T) {
 // The rules of format level 4 are a known-bad build: they copy a string for each change.
 func TestComplexityCheckCatchesCopies(t *testing.T) {
 	check := dataset{fill: fillString}.checker(t, 4, 30_000)
-	if err := check("append k v", redis.Logarithmic); err == nil || !strings.Contains(err.Error(), "more than") {
+	err := check("append k v", redis.Logarithmic, workSlack)
+	if err == nil || !strings.Contains(err.Error(), "more than") {
 		t.Errorf("got %v, want a complaint about the work", err)
 	}
 }
@@ -89,12 +92,12 @@ func TestEveryCommandIsMeasured(t *testing.T) {
 }
 
 // checker fills two shards, and returns a function that compares a command's work on them.
-func (d dataset) checker(t *testing.T, level uint32, n int) func(command string, x redis.Complexity) error {
+func (d dataset) checker(t *testing.T, level uint32, n int) func(string, redis.Complexity, float64) error {
 	small, large := newTestShardAt(t, level), newTestShardAt(t, level)
 	small.db, large.db = d.db, d.db
 	d.fill(small, fewElements)
 	d.fill(large, n)
-	return func(command string, x redis.Complexity) error {
+	return func(command string, x redis.Complexity, slack float64) error {
 		base, err := small.workOf(command, fewElements)
 		if err != nil {
 			return err
@@ -102,7 +105,7 @@ func (d dataset) checker(t *testing.T, level uint32, n int) func(command string,
 		began := time.Now()
 		work, err := large.workOf(command, n)
 		t.Logf("%-60s work %8d, then %10d in %v", command, base, work, time.Since(began))
-		if err == nil && float64(work) > float64(base)*growthMax(x, n)+workSlack {
+		if err == nil && float64(work) > float64(base)*growthMax(x, n)+slack {
 			err = fmt.Errorf("%s: the work grows from %d to %d, more than O(%v)", command, base, work, x)
 		}
 		return err
