@@ -47,6 +47,8 @@ type DoOptions struct {
 	// scripts. It gets a large reply part by part, in its turn and on the caller's goroutine. reply is then called with
 	// no bytes, or with an error if the parts are incomplete.
 	Parts func(part []byte)
+	// Room bounds the memory of replies to reads, except for atomic programs and parallel requests; nil: nothing does.
+	Room Room
 }
 
 // DoAllWith is [Client.DoAll] with options.
@@ -113,7 +115,10 @@ func (s *sequence) step(ctx context.Context, reply func([]byte, error)) error {
 	case g.path == inLanes:
 		return s.runLanes(ctx, m, g, reply)
 	}
-	a, err := s.send(ctx, g)
+	if s.options.Room != nil {
+		defer s.options.Room.Release()
+	}
+	a, err := s.sendWithRoom(ctx, g)
 	switch {
 	case errors.Is(err, errReadChanged):
 		s.escalated = true

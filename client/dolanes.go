@@ -44,7 +44,7 @@ func (s *sequence) runLanes(ctx context.Context, m *shard.Map, g group, reply fu
 // divide returns the lanes of a group, and that of each command.
 func (s *sequence) divide(m *shard.Map, g group) (lanes map[shard.ID]*lane, laneOf []*lane) {
 	options := s.options
-	options.OrderPerKey = false
+	options.OrderPerKey, options.Room = false, nil
 	lanes, laneOf = make(map[shard.ID]*lane), make([]*lane, 0, g.count)
 	for rest := s.program.Commands; len(rest) > 0; {
 		c, after, _ := s.decode(rest) // laneGroup has checked it

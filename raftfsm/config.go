@@ -49,6 +49,9 @@ type Config struct {
 	// MaxMemory bounds, in bytes, what the stores of all replicas here take: at it, leaders with a voter here refuse growth. What else a
 	// process needs (queues, the log's tail, a snapshot being installed beside the old state) comes on top. Default 0: no limit.
 	MaxMemory int64
+	// ScriptBytesMax is what one run of a script may allocate in the shards led here, in whole MiB, from format level 5
+	// on. Default and maximum 256 MiB.
+	ScriptBytesMax int64
 }
 
 // Timing holds raft's timers.

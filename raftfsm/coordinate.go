@@ -72,15 +72,6 @@ func (inst *instance) coordinate(w *Write) {
 	}
 }
 
-// coordinateAndWait is coordinate for Group.Write.
-func (inst *instance) coordinateAndWait(ctx context.Context, w *Write) (store.Result, error) {
-	done := make(waiter, 1)
-	w.To = done
-	w.Deadline, _ = ctx.Deadline()
-	inst.coordinate(w)
-	return done.wait(ctx, w)
-}
-
 // coordinatorError gives an error of the coordinator its kind in this package.
 func coordinatorError(err error) error {
 	if full, ok := errors.AsType[*coordinator.Full](err); ok {

@@ -14,9 +14,8 @@ import (
 
 // While a voter's node is close to its memory limit, the leader evicts keys to free memory for writes.
 //
-//	0 %                                                      90 %      95 %     100 % of the limit
-//	├───────────────────── nothing ────────────────────────────┼─ evict ──┼─ evict ──┼─ evict, refuse growth
-//	                                                                      └── growth is accepted again
+//	0 %                                                      90 %       100 % of the limit
+//	├───────────────────── nothing ────────────────────────────┼─ evict ──┼─ evict, and hold growth (throttle.go)
 //
 // Expired keys go first, even without a policy, so that they never cause growth to be refused.
 //
@@ -69,6 +68,7 @@ func (j *evictionJob) run(ctx context.Context) {
 		}
 	}
 	j.trackRecency(false)
+	j.memory.evicts.Store(false)
 }
 
 // policy returns the cluster's policy, or last while the state is unknown, as just after a restart of the meta replica.
@@ -93,6 +93,7 @@ func (j *evictionJob) trackRecency(on bool) {
 // evictAll evicts the surplus of each shard that is led here.
 func (j *evictionJob) evictAll(ctx context.Context, policy Eviction) {
 	j.trackRecency(policy == EvictLRU)
+	j.memory.evicts.Store(policy != EvictNone)
 	if j.moving() {
 		j.movingUntil = j.clock.Monotonic() + j.memory.reportTTL
 	}

@@ -127,7 +127,7 @@ func TestEvictionLeavesViewsAlone(t *testing.T) {
 	})
 }
 
-// Writes that come faster than eviction hears of them are refused at the limit, and taken again soon although nobody else deletes anything.
+// Writes that come faster than eviction hears of them wait at the limit, and none is refused.
 func TestEvictionAfterABurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := newEvictionTest(t, EvictLRU)
@@ -138,7 +138,7 @@ func TestEvictionAfterABurst(t *testing.T) {
 		var burst sync.WaitGroup
 		for w := range writers {
 			burst.Go(func() {
-				for i := w; refused.Load() == nil && i < 20*testMemoryLimit/len(value); i += writers {
+				for i := w; refused.Load() == nil && i < 4*testMemoryLimit/len(value); i += writers {
 					if err := lead.set(1, fmt.Sprint("key", i), value); err != nil {
 						refused.Store(&err)
 					}
@@ -146,14 +146,19 @@ func TestEvictionAfterABurst(t *testing.T) {
 				}
 			})
 		}
-		burst.Wait()
-		if err := refused.Load(); err == nil || !errors.Is(*err, ErrMemory) {
-			t.Fatalf("a burst ended with %v", err)
+		inst, _, _ := lead.group(1).instance()
+		waited := false
+		for began := time.Now(); !waited && time.Since(began) < 10*time.Second; time.Sleep(throttlePoll / 2) { // virtual
+			inst.throttle.mu.Lock()
+			waited = len(inst.throttle.held) > 0
+			inst.throttle.mu.Unlock()
 		}
-		began := time.Now()
-		c.eventually("growth is taken again", func() bool { return lead.set(1, "again", value) == nil })
-		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("only after %v", took)
+		burst.Wait()
+		if err := refused.Load(); err != nil {
+			t.Fatalf("a burst ended with %v", *err)
+		}
+		if !waited {
+			t.Error("no write was held")
 		}
 		c.converged(1)
 	})
@@ -237,7 +242,8 @@ func TestEvictionByTTL(t *testing.T) {
 		}
 		_, m, _ := lead.group(1).instance()
 		stats := m.Store().Stats()
-		if use := lead.host.Memory(); err == nil || use.Evicted == 0 || stats.Keys-stats.Expiring != int64(kept) || stats.Expiring > 50 {
+		if use := lead.host.Memory(); !errors.Is(err, ErrMemory) || use.Evicted == 0 ||
+			stats.Keys-stats.Expiring != int64(kept) || stats.Expiring > 50 {
 			t.Errorf("%d keys without a TTL were written, then %v; %+v, %+v", kept, err, stats, use)
 		}
 		c.converged(1)

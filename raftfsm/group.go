@@ -101,13 +101,16 @@ func (g *Group) Write(ctx context.Context, op *store.Op, session Session) (store
 		return store.Result{}, err
 	}
 	w := &Write{Op: *op, Session: session, instance: inst}
-	if inst.coordinates(w) {
-		return inst.coordinateAndWait(ctx, w)
+	inst.stamp(&w.Op)
+	why := inst.pressed()
+	if why == nil && !inst.coordinates(w) || ctx.Err() != nil {
+		return inst.proposer.write(ctx, w)
 	}
-	if why := inst.pressed(); why != nil && !inst.admitPressed(w, why) {
-		return store.Result{}, why
-	}
-	return inst.proposer.write(ctx, w)
+	done := make(waiter, 1)
+	w.To = done
+	w.Deadline, _ = ctx.Deadline()
+	inst.submitApart([]*Write{w}, why)
+	return done.wait(ctx, w)
 }
 
 // Submit begins mutations without waiting for them: each comes back to its receiver once, with its result or its error.
@@ -120,6 +123,7 @@ func (g *Group) Submit(writes []*Write) (accepted int, err error) {
 	spans := false
 	for _, w := range writes {
 		w.instance, spans = inst, spans || inst.coordinates(w)
+		inst.stamp(&w.Op)
 	}
 	why := inst.pressed()
 	if why == nil && !spans {
@@ -139,25 +143,35 @@ func (g *Group) SessionTime() store.Time {
 	return m.pace.Load().last
 }
 
-// submitApart is Submit for writes that don't all go to the proposer: some span shards, or growth is refused. What is
+// submitApart is Submit for writes that don't all go to the proposer: some span shards, or memory is full. What is
 // not taken is given back, so that all count as taken.
 func (inst *instance) submitApart(writes []*Write, why *MemoryError) {
-	var admitted, refused []*Write
+	var admitted []*Write
 	for _, w := range writes {
 		switch {
 		case inst.coordinates(w):
 			inst.coordinate(w)
-		case why == nil || inst.admitPressed(w, why):
+		case why != nil && why.evicting && inst.mayGrow(&w.Op):
+			if err := inst.throttle.hold(w); err != nil {
+				refuse([]*Write{w}, err)
+			}
+		case why == nil || why.evicting || inst.admitPressed(w, why):
 			admitted = append(admitted, w)
 		default:
-			w.Err, refused = why, append(refused, w)
+			refuse([]*Write{w}, why)
 		}
 	}
 	taken, err := inst.proposer.submit(admitted)
-	for _, w := range admitted[taken:] {
-		w.Err, refused = err, append(refused, w)
+	refuse(admitted[taken:], err)
+}
+
+// resubmit takes the writes that the throttle has held.
+func (inst *instance) resubmit(writes []*Write) {
+	if err := inst.writable(); err != nil {
+		refuse(writes, err)
+		return
 	}
-	giveBack(refused)
+	inst.submitApart(writes, inst.pressed())
 }
 
 // writable returns the current instance if it takes writes.

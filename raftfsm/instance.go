@@ -41,8 +41,11 @@ type instance struct {
 	moveTarget  *moveTarget
 	comparer    *comparer
 	evictor     *evictor
+	throttle    *throttle
 	participant *participant
 	coordinator *coordinator.Coordinator
+	// capacity is store.Op.Capacity as of the last memoryBeat.
+	capacity atomic.Int64
 
 	ctx        context.Context // ended first of all
 	cancel     context.CancelFunc
@@ -103,6 +106,9 @@ func (inst *instance) addParts() {
 		clock: h.cfg.Clock, entryBytesMax: h.cfg.Proposer.EntryBytesMax, evicted: &h.evicted,
 		refusesGrowth: func() bool { return inst.pressed() != nil },
 		reap:          func(ctx context.Context) reaped { return inst.reapDue(ctx, m, evictReaps, evictKeysMax) }}
+	inst.throttle = &throttle{cfg: h.cfg.Proposer, evicting: inst.evicting, resubmit: inst.resubmit,
+		wake: make(chan struct{}, 1)}
+	inst.goroutines.Go(func() { inst.throttle.run(inst.ctx) })
 }
 
 // leadTerm is one term of leadership, ready to serve.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +31,9 @@ import (
 // A node is over from the moment its use reaches the limit until it has come down to the lower mark, so that a cluster at its limit
 // does not go on and off with every key. A report counts for reportTTL: a node that was not heard of for longer, or never, does not
 // hold growth up. It isn't taking part then, the majority goes on without it, and if it comes back over its limit its first answer says so.
+//
+// Under an eviction policy growth waits instead, for as long as room is being made (memoryReport.makesRoom). There is
+// no lower mark then, so that the waits are short.
 type memory struct {
 	limit     int64 // bytes; 0: none
 	clock     Clock
@@ -37,6 +41,10 @@ type memory struct {
 	transport *transport.Transport
 	self      shard.NodeID
 
+	// scriptMiB is store.Op.ScriptMiB.
+	scriptMiB uint8
+	// evicts is set while the cluster has an eviction policy.
+	evicts  atomic.Bool
 	refused atomic.Uint64
 
 	mu sync.Mutex
@@ -50,6 +58,25 @@ type memoryReport struct {
 	transport.MemoryReport
 	node shard.NodeID
 	at   time.Duration
+	// steadySince is since when the node has been over its limit, with a use close to steadyUsed.
+	steadySince time.Duration
+	steadyUsed  int64
+}
+
+// next returns the report that follows r.
+func (r memoryReport) next(node shard.NodeID, report transport.MemoryReport, now time.Duration) memoryReport {
+	used, step := int64(report.Used), int64(min(report.Limit/1000, 256<<10))
+	if r.Over && max(used-r.steadyUsed, r.steadyUsed-used) <= step {
+		return memoryReport{report, node, now, r.steadySince, r.steadyUsed}
+	}
+	return memoryReport{report, node, now, now, used}
+}
+
+// makesRoom reports whether a node that is over its limit can be expected to get below it. No single leader knows
+// whether any key can be evicted, so this goes by whether the node's use has changed within timeout. If its keys are
+// below the limit, the rest are copies that go with their snapshot.
+func (r memoryReport) makesRoom(timeout time.Duration) bool {
+	return r.Used < r.Limit || r.at-r.steadySince < timeout
 }
 
 // memoryBeat is how often a node with a limit looks at its use. It bounds, with the way of a report, how far growth overshoots.
@@ -68,6 +95,8 @@ var ErrMemory = errors.New("over the memory limit")
 type MemoryError struct {
 	Node        shard.NodeID
 	Used, Limit int64 // bytes; Used without what views keep
+	// evicting means that growth should wait, and not fail.
+	evicting bool
 }
 
 func (e *MemoryError) Error() string {
@@ -87,6 +116,9 @@ type MemoryUse struct {
 
 func newMemory(cfg *Config) *memory {
 	m := &memory{limit: cfg.MaxMemory, clock: cfg.Clock, reportTTL: reportElections * cfg.Timing.Election, transport: cfg.Transport, self: cfg.Node}
+	if mib := cfg.ScriptBytesMax >> 20; mib <= math.MaxUint8 {
+		m.scriptMiB = uint8(mib)
+	}
 	cfg.Transport.OnMemory(m.note)
 	return m
 }
@@ -94,7 +126,7 @@ func newMemory(cfg *Config) *memory {
 // Memory returns how this node stands.
 func (h *Host) Memory() MemoryUse {
 	m := h.memory
-	return MemoryUse{Used: h.memoryStats().Live(), Limit: m.limit, Refused: m.refused.Load(), Evicted: h.evicted.Load(), Over: m.isOver()}
+	return MemoryUse{Used: h.MemoryStats().Live(), Limit: m.limit, Refused: m.refused.Load(), Evicted: h.evicted.Load(), Over: m.isOver()}
 }
 
 // isOver is what this node last reported.
@@ -103,8 +135,8 @@ func (m *memory) isOver() bool {
 	return known != nil && (*known)[m.self].Over
 }
 
-// memoryStats sums up the stores of all replicas.
-func (h *Host) memoryStats() (sum store.MemoryStats) {
+// MemoryStats sums up the stores of all replicas.
+func (h *Host) MemoryStats() (sum store.MemoryStats) {
 	for _, g := range h.Groups() {
 		if _, m, err := g.instance(); err == nil {
 			sum.Add(m.Store().MemoryStats())
@@ -123,11 +155,14 @@ func (h *Host) breakRanges() {
 }
 
 // beatMemory is the scheduler's job of a node with a limit.
-func (h *Host) beatMemory() {
+func (h *Host) beatMemory(state *ClusterState) {
 	m := h.memory
-	use := h.memoryStats()
+	use := h.MemoryStats()
 	if use.Copies > m.limit/copiesShare/2 { // an audit of a large slot keeps all that is written over for as long as it takes; it can begin again
 		h.forgetCaptures(0)
+	}
+	if state != nil { // the eviction job may take an election timeout to notice
+		m.evicts.Store(state.Eviction != EvictNone)
 	}
 	over := m.exceeds(use.Live(), use.Copies)
 	if over && !m.exceeds(use.Live(), use.Copies-use.Scans) { // scans don't hold up writes
@@ -137,6 +172,41 @@ func (h *Host) beatMemory() {
 	report := transport.MemoryReport{Used: uint64(use.Live()), Limit: uint64(m.limit), Over: over}
 	m.note(m.self, report)
 	m.transport.ReportMemory(report)
+	for _, g := range h.Groups() {
+		if inst, machine, err := g.instance(); err == nil {
+			inst.capacity.Store(max(machine.Store().Stats().Bytes+inst.room(use.Live()), 1))
+		}
+	}
+}
+
+// room is how many bytes one command may add to the shard, given this node's use.
+func (inst *instance) room(used int64) int64 {
+	m := inst.replica.host.memory
+	room := m.limit - used
+	if m.isClose() {
+		if r, found := m.fullest(inst.currentVoters(), false); found {
+			room = min(room, int64(r.Limit-r.Used))
+		}
+	}
+	if m.evicts.Load() {
+		room = max(room, 0) + m.limit/scriptShare
+	}
+	return room
+}
+
+// stamp gives a program the limits that follow from this node's, so that all replicas apply the same.
+func (inst *instance) stamp(op *store.Op) {
+	m := inst.replica.host.memory
+	if op.Kind != store.OpRun || m.limit == 0 || !inst.scriptsCheckMemory() {
+		return
+	}
+	if op.ScriptMiB = m.scriptMiB; op.Grows {
+		op.Capacity = inst.capacity.Load()
+	}
+}
+
+func (inst *instance) scriptsCheckMemory() bool {
+	return rediseval.ScriptsCheckMemory(max(inst.fsm.machine.(*shardMachine).Store().Level(), inst.levelDue()))
 }
 
 // copiesShare is the part of the limit that copies for views may take beyond it: an eighth.
@@ -145,7 +215,7 @@ const copiesShare = 8
 // exceeds reports whether a node is over its limit with what keys and copies take.
 func (m *memory) exceeds(live, copies int64) bool {
 	limit := m.limit
-	if m.isOver() {
+	if m.isOver() && !m.evicts.Load() {
 		limit = lowerMark(limit) + 1
 	}
 	return live >= limit || live+copies >= limit+limit/copiesShare
@@ -165,9 +235,8 @@ func (m *memory) note(node shard.NodeID, r transport.MemoryReport) {
 		maps.Copy(next, *known)
 		maps.DeleteFunc(next, func(_ shard.NodeID, old memoryReport) bool { return now-old.at > m.reportTTL })
 	}
-	delete(next, node)
-	if presses {
-		next[node] = memoryReport{r, node, now}
+	if next[node] = next[node].next(node, r, now); !presses {
+		delete(next, node)
 	}
 	if len(next) == 0 {
 		m.pressing.Store(nil)
@@ -199,7 +268,8 @@ func (m *memory) isClose() bool {
 // pressed names the voter's node that is most over its limit; nil: none is.
 func (m *memory) pressed(voters []voter) *MemoryError {
 	if r, any := m.fullest(voters, true); any {
-		return &MemoryError{Node: r.node, Used: int64(r.Used), Limit: int64(r.Limit)}
+		return &MemoryError{Node: r.node, Used: int64(r.Used), Limit: int64(r.Limit),
+			evicting: m.evicts.Load() && r.makesRoom(m.reportTTL)}
 	}
 	return nil
 }
@@ -230,6 +300,16 @@ func (inst *instance) pressed() *MemoryError {
 	return m.pressed(inst.currentVoters())
 }
 
+// evicting reports whether this replica leads, and growth has to wait for eviction.
+func (inst *instance) evicting() bool {
+	why := inst.pressed()
+	return why != nil && why.evicting && inst.isLeader()
+}
+
+func (inst *instance) mayGrow(op *store.Op) bool {
+	return inst.fsm.machine.(*shardMachine).Store().Grows(uint16(shard.SlotOf(op.Key)), op)
+}
+
 // scriptShare is the part of the limit by which scripts may exceed it: an eighth. As in Redis, one that has begun to
 // write, or has the flag allow-oom, may go on at the limit.
 const scriptShare = 8
@@ -248,12 +328,11 @@ func (e *MemoryError) state() store.MemoryState {
 // would hide that. A client sends a write that was refused before as a first attempt again, or the retries after an
 // overload or an election would fill the node further.
 func (inst *instance) admitPressed(w *Write, why *MemoryError) bool {
-	s, op := inst.fsm.machine.(*shardMachine).Store(), &w.Op
 	var grows bool
-	if level := max(s.Level(), inst.levelDue()); op.Kind == store.OpRun && rediseval.ScriptsCheckMemory(level) {
+	if op := &w.Op; op.Kind == store.OpRun && inst.scriptsCheckMemory() {
 		grows, op.Memory = rediseval.GrowsOutsideScripts(op.Value), why.state()
 	} else {
-		grows = s.Grows(uint16(shard.SlotOf(op.Key)), op)
+		grows = inst.mayGrow(op)
 	}
 	if !grows || w.Session.Attempt > 1 && !w.Session.None() {
 		return true

@@ -349,3 +349,25 @@ func TestScriptsOverALimit(t *testing.T) {
 		c.converged(1)
 	})
 }
+
+// Only the leader limits scripts. Its followers must roll back the same ones.
+func TestScriptLimitIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var level atomic.Uint32
+		c, lead, _ := newMemoryTest(t, func(cfg *Config) {
+			if cfg.FormatLevel = level.Load; cfg.Node == "n1" {
+				cfg.MaxMemory, cfg.ScriptBytesMax = testMemoryLimit, 1<<20
+			}
+		})
+		const source = "redis.call('incr', 'runs') return #('x'):rep(2000000)"
+		p := redis.Program{Commands: resp.AppendCommand(nil, []byte("eval"), []byte(source), []byte("0"))}
+		for i, want := range []string{":2000000", "-ERR script exceeded the limit of 1048576 allocated bytes"} {
+			level.Store(uint32(4 + i))
+			r, err := lead.write(&store.Op{Kind: store.OpRun, Key: []byte("k"), Value: p.Append(nil), Grows: true})
+			if err != nil || !strings.HasPrefix(string(r.Previous), want) {
+				t.Errorf("at level %d: %q, %v", level.Load(), r.Previous, err)
+			}
+		}
+		c.converged(1)
+	})
+}

@@ -123,7 +123,8 @@ func (p *participant) endAndLock(ctx context.Context, call *coordinator.Call, a 
 // full says why the shard takes no growth. An End is applied whatever it adds, so the store keeps room for one.
 func (p *participant) full() *coordinator.Full {
 	if why := p.pressed(); why != nil {
-		return &coordinator.Full{Node: why.Node, Used: why.Used, Limit: why.Limit, State: why.state()}
+		return &coordinator.Full{Node: why.Node, Used: why.Used, Limit: why.Limit, State: why.state(),
+			Evicting: why.evicting}
 	}
 	if used := p.machine.Store().Stats().Bytes; used > store.BytesMax-coordinator.BytesMax {
 		return &coordinator.Full{Used: used, Limit: store.BytesMax, State: store.MemoryExhausted}

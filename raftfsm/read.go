@@ -326,6 +326,7 @@ func (r *Read) query(key, program, rights []byte, valueBytesMax, replyBytesMax i
 	reply *Reply) ([]byte, error) {
 	q := rediseval.Request{Slot: shard.SlotOf(key), Program: program, Rights: rights, ValueBytesMax: valueBytesMax,
 		ReplyBytesMax: replyBytesMax, Offset: r.WallOffset(), StopIfExpiring: r.level != Stale}
+	q.ScriptMiB = r.instance.replica.host.memory.scriptMiB
 	for now := r.instance.now(); ; {
 		q.Locks = r.lockRule()
 		o, err := r.evaluate(&q, now, dst, reply)

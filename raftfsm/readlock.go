@@ -71,7 +71,7 @@ func (r *Read) queryInLog(key []byte, q *rediseval.Request, dst []byte) ([]byte,
 	}
 	result, err := r.instance.proposer.write(r.ctx, &Write{instance: r.instance, Op: store.Op{Kind: store.OpRun,
 		Key: bytes.Clone(key), Value: bytes.Clone(q.Program), // it may outlive the read
-		Old: q.Rights, ValueBytesMax: q.ValueBytesMax, Delta: int64(q.ReplyBytesMax)}})
+		Old: q.Rights, ValueBytesMax: q.ValueBytesMax, Delta: int64(q.ReplyBytesMax), ScriptMiB: q.ScriptMiB}})
 	switch {
 	case errors.Is(err, ErrNoSpace): // not what a read fails with
 		return dst, errStillLocked

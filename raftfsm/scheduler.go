@@ -88,7 +88,7 @@ func newScheduler(h *Host) *scheduler {
 		s.every(h.cfg.Verify.Every, func() { verification.run(s.ctx) })
 	}
 	if h.memory.limit > 0 {
-		s.every(memoryBeat, h.beatMemory)
+		s.every(memoryBeat, func() { h.beatMemory(s.clusterState()) })
 	}
 	eviction := &evictionJob{groups: h.Groups, state: s.clusterState, memory: h.memory, clock: h.cfg.Clock}
 	s.every(election, func() { eviction.run(s.ctx) })

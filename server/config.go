@@ -81,7 +81,7 @@ type Config struct {
 	Limits    Limits
 	// MaxMemory bounds the bytes that all replicas here take; 0 means no limit. At the limit, every shard with a voter
 	// here refuses writes that need more, until use is down to 95 %. The process needs a quarter on top, and at least
-	// 256 MiB.
+	// 256 MiB; the budgets of buffers and scripts are shares of that. See also Node.LimitHeap.
 	MaxMemory int64
 	// DrainTimeout bounds handing leaderships over and ending running calls at shutdown. Default 15 s.
 	DrainTimeout time.Duration

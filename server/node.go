@@ -94,7 +94,7 @@ func (n *Node) controlConfig() control.Config {
 			StallMax: c.stallMax, Sync: syncModes[c.Sync]},
 		Host: raftfsm.Config{Clock: c.Clock, HistoryBytes: c.WatchHistoryBytes, Timing: c.Timing, Proposer: c.Proposer,
 			Snapshots: c.Snapshots, Verify: c.Verify, Reaping: c.Reaping, MaxMemory: c.MaxMemory,
-			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax,
+			LeaseReads: c.LeaseReads, ClockStepMax: c.ClockStepMax, ScriptBytesMax: budgetsFor(c.MaxMemory).script,
 			OnMove: func(r raftfsm.MoveResult, fenced time.Duration) { n.metrics.moveEnded(r, fenced) }},
 		OnResize:    n.reserveDescriptors,
 		OnRemoved:   n.onRemoved,

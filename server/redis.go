@@ -17,6 +17,8 @@ func (n *Node) runWithRedis(ctx context.Context) error {
 	cfg := &n.cfg.FrontEnd
 	ports := redisport.Config{Node: n, Front: n.FrontEnd(), ConnectionsMax: cfg.ConnectionsMax,
 		OrderPerKey: cfg.ParallelPipelines, Version: cmp.Or(cfg.Version, buildVersion()), Logger: n.cfg.Logger}
+	budgets := budgetsFor(n.cfg.MaxMemory)
+	ports.BufferBytes, ports.ReplyBytes = budgets.buffers, budgets.replies
 	var plainErr, clusterErr error
 	ports.Plain, plainErr = n.bindIfSet("redis-listen", cfg.Listen)
 	ports.Cluster, clusterErr = n.bindIfSet("redis-cluster-listen", cfg.ClusterListen)

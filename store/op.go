@@ -97,6 +97,8 @@ type Op struct {
 	Grows bool
 	// Memory is stamped on an OpRun by the leader, from format level 5 on, so that replicas agree on it.
 	Memory MemoryState
+	// ScriptMiB is stamped likewise. It is what one run of a script may allocate; 0: the most that any may.
+	ScriptMiB uint8
 	// Capacity is stamped likewise. It is what Stats.Bytes may reach by the copy of a large key; 0: no limit.
 	Capacity int64
 }

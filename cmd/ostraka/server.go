@@ -2,10 +2,10 @@ package main
 
 import (
 	"context"
-	"sync"
-
+	"os"
 	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -74,10 +74,13 @@ func (a *app) serverCommand() *cobra.Command {
 			return err
 		}
 		ctx, stop := context.WithCancel(cmd.Context())
-		var notifier sync.WaitGroup
-		defer notifier.Wait()
+		var background sync.WaitGroup
+		defer background.Wait()
 		defer stop()
-		notifier.Go(func() { notifySystemd(ctx, node, cfg.Logger) })
+		background.Go(func() { notifySystemd(ctx, node, cfg.Logger) })
+		if os.Getenv("GOMEMLIMIT") == "" {
+			background.Go(func() { node.LimitHeap(ctx) })
+		}
 		return node.Run(ctx)
 	}
 	return cmd

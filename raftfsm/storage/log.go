@@ -107,8 +107,9 @@ func (l *Log) AppendedBytes() uint64 { return l.appended.Load() }
 // NodeWritten counts the bytes that were written to the node's write-ahead log, all replicas together, since it was opened.
 func (l *Log) NodeWritten() uint64 { return l.node.wal.Written() }
 
-// largeBytes is what an entry takes whose data GetLog leaves out.
-const largeBytes = 64 << 10
+// largeBytes is what an entry takes whose data GetLog leaves out. At a start raft reads up to 32,768 entries of
+// each replica before they are applied, so this bounds their data to 16 MiB.
+const largeBytes = 512
 
 // GetLog implements raft.LogStore. What isn't there is exactly raft.ErrLogNotFound.
 //

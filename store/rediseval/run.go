@@ -37,6 +37,8 @@ type Request struct {
 	Program, Rights []byte
 	ValueBytesMax   int
 	ReplyBytesMax   int
+	// ScriptMiB is what one run of a script may allocate. 0: the most that any may.
+	ScriptMiB uint8
 	// Offset is the wall clock minus shard time.
 	Offset store.Time
 	// Memory is what the leader knew of the shard's memory. It decides what scripts may write.
@@ -135,6 +137,7 @@ type program struct {
 	rights                       *redis.Rights
 	valueBytesMax, replyBytesMax int
 	offset, shardTime            store.Time
+	scriptMiB                    uint8
 	trimStep                     int64
 	memory                       store.MemoryState
 	capacity                     int64 // see Request
@@ -181,6 +184,7 @@ func newRun(s *store.Store, q *Request) *run {
 	r := runs.Get().(*run)
 	r.program = program{store: s, slot: q.Slot, level: s.Level(), offset: q.Offset, memory: q.Memory, out: &r.writer}
 	r.writer.Buf, r.capacity = r.writer.Buf[:0], q.Capacity
+	r.scriptMiB = q.ScriptMiB
 	r.valueBytesMax = min(cmp.Or(q.ValueBytesMax, s.Limits().ValueBytesMax), s.Limits().ValueBytesMax)
 	r.replyBytesMax = min(cmp.Or(q.ReplyBytesMax, ReplyBytesMax), ReplyBytesMax)
 	return r

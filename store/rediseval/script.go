@@ -98,6 +98,7 @@ type scriptHost struct {
 	// granted is what budget.Steps was when the script last got control.
 	granted int
 	memory  scriptMemory
+	hasTurn bool // see scriptTurn
 }
 
 func (h *scriptHost) Call(protocol resp.Protocol, args [][]byte) []byte {

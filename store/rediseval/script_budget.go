@@ -83,6 +83,8 @@ func (r *run) spendRecompile(s *script.Script, source []byte) {
 func (h *scriptHost) runMetered(s *script.Script, keys, args [][]byte) {
 	h.metered = h.level >= scriptsLevel
 	h.budget = script.Budget{Steps: script.StepsMax, Surcharges: h.metered}
+	h.limitMemory()
+	defer h.endTurn()
 	h.surcharge(runSurcharge + argumentSurcharge*(len(keys)+len(args)))
 	h.endCall()
 	err := s.Run(h, &h.budget, keys, args, h.out)

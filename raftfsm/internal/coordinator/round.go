@@ -169,7 +169,8 @@ func (r *round) lockWanted() (valid int) {
 	for _, t := range r.txns {
 		full := r.fullest(t)
 		switch {
-		case slices.ContainsFunc(t.wants, func(slot uint16) bool { return r.locked[slot] == nil }):
+		case slices.ContainsFunc(t.wants, func(slot uint16) bool { return r.locked[slot] == nil }),
+			full != nil && full.Evicting && (t.grows || t.Op.Grows):
 			t.stall(time.Now())
 			r.putOff, unchanged = append(r.putOff, t), false
 			continue

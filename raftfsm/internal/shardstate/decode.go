@@ -177,8 +177,9 @@ func (r *entryReader) opRest(op *store.Op) {
 	op.Delta = r.Int()
 	op.TTL = r.Int()
 	if op.Kind == store.OpRun {
-		both := r.UintMax(uint64(store.BytesMax)<<memoryStateBits | uint64(store.MemoryExhausted))
-		op.Capacity, op.Memory = int64(both>>memoryStateBits), store.MemoryState(both%(1<<memoryStateBits))
+		packed := r.UintMax(uint64(store.BytesMax+1)<<capacityShift - 1)
+		op.Capacity, op.ScriptMiB = int64(packed>>capacityShift), uint8(packed>>scriptShift)
+		op.Memory = store.MemoryState(packed % (1 << scriptShift))
 		if op.Memory > store.MemoryExhausted {
 			r.Fail(fmt.Errorf("unknown memory state %d", op.Memory))
 		}

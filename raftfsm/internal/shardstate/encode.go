@@ -227,8 +227,8 @@ func appendOp(b []byte, op *store.Op, session *Session) []byte {
 	return appendOpRest(b, op)
 }
 
-// memoryStateBits is the width of a run's store.MemoryState, below its capacity.
-const memoryStateBits = 2
+// A run's Memory, ScriptMiB and Capacity share one number, from the lowest bits up.
+const scriptShift, capacityShift = 2, 10
 
 // appendOpRest appends what both formats end with.
 func appendOpRest(b []byte, op *store.Op) []byte {
@@ -249,7 +249,8 @@ func appendOpRest(b []byte, op *store.Op) []byte {
 	b = codec.AppendInt(b, op.Delta)
 	b = codec.AppendInt(b, op.TTL)
 	if op.Kind == store.OpRun {
-		b = codec.AppendUint(b, uint64(min(max(op.Capacity, 0), store.BytesMax))<<memoryStateBits|uint64(op.Memory))
+		capacity := uint64(min(max(op.Capacity, 0), store.BytesMax))
+		b = codec.AppendUint(b, capacity<<capacityShift|uint64(op.ScriptMiB)<<scriptShift|uint64(op.Memory))
 	} else {
 		b = codec.AppendUint(b, uint64(op.IfVersion))
 	}

@@ -48,7 +48,7 @@ import (
 //
 // A run (15), of format level 4, has a redis.Program as its value, redis.Rights in place of old, and in place of delta
 // the most bytes that its replies may take. From format level 5 on it has in place of version a store.MemoryState,
-// plus four times its capacity.
+// with its limit for scripts and its capacity in the bits above (scriptShift, capacityShift).
 //
 // A txn (16), of format level 5, has the form of a batch. Its keys may be in any slots of the shard.
 //

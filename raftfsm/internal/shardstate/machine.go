@@ -302,7 +302,8 @@ func (m *Machine) applyRun(s *store.Store, slot uint16, op *store.Op, result *st
 // RunRequest returns what the evaluator needs of a store.OpRun that was routed by a slot.
 func RunRequest(slot uint16, op *store.Op) rediseval.Request {
 	return rediseval.Request{Slot: shard.Slot(slot), Program: op.Value, Rights: op.Old, ValueBytesMax: op.ValueBytesMax,
-		ReplyBytesMax: int(min(max(op.Delta, 0), rediseval.ReplyBytesMax)), Memory: op.Memory, Capacity: op.Capacity}
+		ReplyBytesMax: int(min(max(op.Delta, 0), rediseval.ReplyBytesMax)), Memory: op.Memory, Capacity: op.Capacity,
+		ScriptMiB: op.ScriptMiB}
 }
 
 // Spans reports whether a write that has come to a shard is for the coordinator. It is logged as an ordinary write by a

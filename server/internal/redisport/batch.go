@@ -63,6 +63,7 @@ func (c *conn) runBatch() {
 	} else {
 		effects := c.events.Before(c.ctx, &b.program)
 		o := client.DoOptions{Shards: c.shards, OneShard: c.cluster, OrderPerKey: c.server.cfg.OrderPerKey && !c.cluster}
+		o.Room = &c.socket.replies
 		o.Stale = b.stale && !c.events.Tracks() // a replica's value may be older than its last invalidation
 		o.Parts = b.onPart
 		cluster.DoAllWith(c.ctx, &b.program, o, b.onReply)

@@ -41,9 +41,8 @@ type conn struct {
 	stream net.Conn
 	caller *caller.Caller
 	reader *resp.Reader
-	// inputBytes is this connection's input in Server.buffered.
-	inputBytes int
-	out        resp.Writer
+	input  inputRoom
+	out    resp.Writer
 	// replyStart is where the reply of the current local command begins in out.
 	replyStart int
 	// writeMu orders the writes of replies and of pushes.
@@ -97,7 +96,8 @@ type session struct {
 }
 
 func newConn(s *Server, raw net.Conn, cluster bool) *conn {
-	c := &conn{server: s, cluster: cluster, opened: time.Now(), socket: newSocket(raw, &s.buffered)}
+	c := &conn{server: s, cluster: cluster, opened: time.Now(), socket: newSocket(raw, s.buffered),
+		input: inputRoom{budget: s.buffered}}
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
 	c.state = state{protocol: resp.RESP2, queued: -1, lastActive: c.opened}
 	c.stream, c.shown, c.batch.onReply, c.batch.onPart = c.socket, c.state, c.onReply, c.onPart
@@ -143,7 +143,7 @@ func (c *conn) close() {
 	c.takePushesLocked()
 	c.pushes.mu.Unlock()
 	c.pushes.running.Wait()
-	c.server.buffered.Add(-int64(c.inputBytes))
+	c.input.resize(0)
 	c.dropClient()
 	if c.view().name != "" {
 		c.server.events.NamesChanged()
@@ -159,8 +159,11 @@ func (c *conn) serveBuffered() {
 	for !c.closing && c.ctx.Err() == nil {
 		c.reader.Limits.Unauthenticated = c.login == nil && c.caller != nil
 		args, err := c.reader.Next()
-		if err == nil && args == nil && !c.accountInput() {
-			err = errInputMemory
+		if err == nil && args == nil {
+			c.runBatch() // its commands count as input until they have run
+			if !c.accountInput() && !c.input.await(c.ctx, c.server.cfg.Timeout) {
+				err = errInputMemory
+			}
 		}
 		if err != nil {
 			c.reject(nil, err)
@@ -175,18 +178,7 @@ func (c *conn) serveBuffered() {
 }
 
 // accountInput reports whether the server can spare what the connection holds of commands that have yet to run.
-func (c *conn) accountInput() bool {
-	held := c.reader.Buffered() + c.tx.bytes
-	if held <= bufferedBytesSmall {
-		held = 0
-	}
-	if held == c.inputBytes {
-		return true
-	}
-	total := c.server.buffered.Add(int64(held - c.inputBytes))
-	c.inputBytes = held
-	return held == 0 || total <= bufferedBytesMax
-}
+func (c *conn) accountInput() bool { return c.input.resize(c.reader.Buffered() + c.tx.bytes) }
 
 // dispatch runs a command, or queues it.
 func (c *conn) dispatch(args [][]byte) {

@@ -45,7 +45,7 @@ func (c *conn) Push(message []byte) {
 		return
 	}
 	if c.socket.exceeds(pushBytesMax, len(p.pending)) {
-		if c.server.buffered.Load() > bufferedBytesMax { // the memory is needed now
+		if c.server.buffered.full() { // the memory is needed now
 			c.closeForOutput()
 			return
 		}

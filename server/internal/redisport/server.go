@@ -54,6 +54,9 @@ type Config struct {
 	Plain, Cluster net.Listener
 	// ConnectionsMax bounds both ports together. Default: DefaultConnectionsMax.
 	ConnectionsMax int
+	// BufferBytes bounds the large requests and the unread output of all connections. Default 1 GiB. ReplyBytes bounds
+	// the large replies to reads that have yet to become output. Default 256 MiB.
+	BufferBytes, ReplyBytes int64
 	// OrderPerKey is client.DoOptions.OrderPerKey for the pipelines of the plain port.
 	OrderPerKey bool
 	// Timeout is that of the clients which a Node's Server makes. Default: DefaultTimeout.
@@ -79,8 +82,7 @@ type Server struct {
 	stats    *stats
 	slowlog  slowlog
 	trimStep atomic.Int64 // stream-node-max-entries
-	// buffered is the sum of what all connections hold of large input and unsent output, in bytes.
-	buffered atomic.Int64
+	buffered *budget
 	warnings rate.Sometimes
 
 	// ctx ends when running commands are no longer waited for.
@@ -102,6 +104,7 @@ func New(cfg Config) *Server {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{cfg: cfg, started: time.Now(), runID: hexID(cfg.Version + time.Now().String()), stats: newStats(),
 		conns: make(map[int64]*conn), warnings: rate.Sometimes{First: 10, Interval: 10 * time.Second}}
+	s.buffered = newBudget(cmp.Or(cfg.BufferBytes, defaultBufferBytes), cmp.Or(cfg.ReplyBytes, defaultReplyBytes))
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.slowlog.thresholdUs.Store(slowlogThresholdUs)
 	s.slowlog.lengthMax.Store(slowlogLength)

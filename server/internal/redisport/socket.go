@@ -14,9 +14,6 @@ import (
 const (
 	// outputBytesMax is how much output a connection may leave unread before its commands are paused.
 	outputBytesMax = 64 << 20
-	// Once all connections together hold bufferedBytesMax, each may hold only bufferedBytesSmall.
-	bufferedBytesMax   = 1 << 30
-	bufferedBytesSmall = 64 << 10
 	// stallMax is how long a paused connection may read nothing before it is closed.
 	stallMax = 10 * time.Second
 	// chunkBytes is the unit in which queued output is written, and so in which progress is seen.
@@ -31,7 +28,9 @@ type socket struct {
 	net.Conn
 	raw syscall.RawConn // nil: every Write is queued
 	// total is Server.buffered.
-	total *atomic.Int64
+	total *budget
+	// replies belongs to the goroutine that calls awaitRoom.
+	replies replyRoom
 	// queued is the bytes in queue, and in the chunk that is being written.
 	queued atomic.Int64
 	// progress gets a token after each chunk.
@@ -46,8 +45,8 @@ type socket struct {
 	attempt func(fd uintptr) bool
 }
 
-func newSocket(inner net.Conn, total *atomic.Int64) *socket {
-	s := &socket{Conn: inner, total: total, progress: make(chan struct{}, 1)}
+func newSocket(inner net.Conn, total *budget) *socket {
+	s := &socket{Conn: inner, total: total, replies: replyRoom{budget: total}, progress: make(chan struct{}, 1)}
 	if direct, ok := inner.(syscall.Conn); ok {
 		s.raw, _ = direct.SyscallConn() // nil if it fails
 	}
@@ -124,16 +123,26 @@ func (s *socket) writeQueue() {
 // exceeds reports whether the queue and extra bytes are more than limit, or more than the server can spare.
 func (s *socket) exceeds(limit, extra int) bool {
 	held := s.queued.Load() + int64(extra)
-	return held > int64(limit) || held > bufferedBytesSmall && s.total.Load() > bufferedBytesMax
+	return held > int64(limit) || held > bufferedBytesSmall && s.total.full()
 }
 
-// awaitRoom waits while the queue exceeds limit. It gives up once the peer has read nothing for patience.
+// awaitRoom waits while the queue exceeds limit. It gives up once the peer has read nothing for patience, or has kept
+// others waiting for contendedMax.
 func (s *socket) awaitRoom(limit int, patience time.Duration) error {
-	for s.exceeds(limit, 0) {
+	if !s.exceeds(limit, 0) {
+		return nil
+	}
+	for read, alone := time.Now(), time.Now(); s.exceeds(limit, 0); {
+		if time.Since(read) > patience || time.Since(alone) > contendedMax {
+			return errStalled
+		}
 		select {
 		case <-s.progress:
-		case <-time.After(patience):
-			return errStalled
+			read = time.Now()
+		case <-time.After(budgetPoll):
+		}
+		if !s.replies.contended() {
+			alone = time.Now()
 		}
 	}
 	return nil

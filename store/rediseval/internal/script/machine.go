@@ -1,6 +1,7 @@
 package script
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -40,7 +41,7 @@ type machine struct {
 	upvalues  []*lua.Upvalue
 
 	budget    *Budget
-	bytesLeft int
+	allocated int
 	// instructionSurcharge is added to the step of each instruction; see slowDown.
 	instructionSurcharge int
 
@@ -64,7 +65,7 @@ type position struct {
 
 func newMachine(host Host, budget *Budget, main *chunk, keys, args [][]byte) *machine {
 	m := &machine{Context: context.Background(), host: host, chunks: []*chunk{main}, budget: budget,
-		bytesLeft: memoryBytesMax, protocol: resp.RESP2, json: defaultJSONSettings}
+		protocol: resp.RESP2, json: defaultJSONSettings}
 	m.keys, m.args = listOf(keys), listOf(args)
 	return m
 }
@@ -109,8 +110,14 @@ func (m *machine) scan(n int) { m.step(n / bytesPerStep) }
 
 // allocate charges for n bytes. It is called before they are allocated, unless n has a small bound.
 func (m *machine) allocate(n int) {
-	if m.bytesLeft -= n; m.bytesLeft < 0 {
-		panic(exceeded(memoryBytesMax, "allocated bytes"))
+	m.allocated += n
+	if most := cmp.Or(m.budget.BytesMax, memoryBytesMax); m.allocated > most {
+		panic(exceeded(most, "allocated bytes"))
+	}
+	if m.allocated > largeBytes && m.allocated-n <= largeBytes && m.budget.OnLarge != nil {
+		m.inHost = true
+		m.budget.OnLarge()
+		m.inHost = false
 	}
 	m.scan(n)
 }

@@ -48,7 +48,14 @@ type Budget struct {
 	Steps int
 	// Surcharges adds the costs that format level 5 has brought, with which no step takes much longer than another.
 	Surcharges bool
+	// BytesMax lowers what the run may allocate; 0: it does not.
+	BytesMax int
+	// OnLarge, if set, is called once, before the run has allocated more than largeBytes. It may block, and may panic
+	// like a Host.
+	OnLarge func()
 }
+
+const largeBytes = 4 << 20
 
 // The other limits of one run.
 const (
