@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/ostraka-db/ostraka/client"
 	pb "github.com/ostraka-db/ostraka/proto"
@@ -34,6 +35,9 @@ func TestSlowQueryIsNotRetried(t *testing.T) {
 	var forwarder *Node
 	for _, id := range []string{"n1", "n2", "n3"} {
 		node, address, conn := startNamedNode(t, id)
+		for conn.Connect(); conn.GetState() != connectivity.Ready; time.Sleep(time.Millisecond) { // until it listens
+			succeed(0, ctx.Err())
+		}
 		forwarder, conns[node] = node, conn
 		bootstrap.Nodes = append(bootstrap.Nodes, &pb.NodeSpec{Id: id, Address: address})
 	}
