@@ -55,7 +55,7 @@ func put(t *testing.T, c Cluster, key, value string, opts ...client.SetOption) {
 // expectCurrent compares a backup's keys, other than those of counters, with the cluster's.
 func expectCurrent(t *testing.T, c Cluster, items map[string]Item) {
 	t.Helper()
-	items = maps.Clone(items)
+	items = withWholeStrings(items)
 	maps.DeleteFunc(items, func(key string, _ Item) bool { return strings.Contains(key, "{counter") })
 	began := time.Now()
 	for want, err := range c.Client.Scan(t.Context(), client.All()) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "github.com/ostraka-db/ostraka/proto"
+	"github.com/ostraka-db/ostraka/shard"
 	"github.com/ostraka-db/ostraka/store"
 )
 
@@ -93,6 +94,7 @@ func TestBackupsBesideABitmap(t *testing.T) {
 	bitmap := make([]byte, 6_000_000)
 	random.Read(bitmap) // so that it does not compress
 	put(t, c, "filter", string(bitmap))
+	must(c.Client.Do(t.Context(), "bitfield", "filter", "incrby", "u1", "0", "1")) // it is paged, and written once more
 	followed := directory(t.TempDir())
 	f := follow(t, c, followed, time.Hour, time.Hour)
 	f.catchUp(t)
@@ -112,7 +114,7 @@ func TestBackupsBesideABitmap(t *testing.T) {
 	done()
 	writer.Wait()
 	check(t, err)
-	if got := must(restorable(t, created, time.Time{}))["filter"]; len(got.Value) != len(bitmap) {
+	if got := withWholeStrings(must(restorable(t, created, time.Time{})))["filter"]; len(got.Value) != len(bitmap) {
 		t.Errorf("the backup has %d bytes of the bitmap", len(got.Value))
 	}
 	f.catchUp(t)
@@ -120,6 +122,25 @@ func TestBackupsBesideABitmap(t *testing.T) {
 		t.Errorf("%d changes in %d bytes", summary.Changes, summary.StoredBytes)
 	}
 	expectWhole(t, c, followed, 1)
+}
+
+// withWholeStrings returns a copy of items in which each string's pages are joined. None may be all zeros.
+func withWholeStrings(items map[string]Item) map[string]Item {
+	whole := maps.Clone(items)
+	for key, item := range items {
+		if head, _ := store.DecodeHead(item.Value); item.Head && head.IsString() {
+			item.Value = nil
+			delete(whole, string(shard.PagesOf(store.AppendPageKey(nil, head.Pages.ID, 0)))) // their claim
+			for n := uint32(0); int64(n)*store.StringPageBytes < head.Length; n++ {
+				page := string(store.AppendPageKey(nil, head.Pages.ID, n))
+				item.Value = append(item.Value, items[page].Value...)
+				delete(whole, page)
+			}
+			item.Value = item.Value[:min(len(item.Value), int(head.Length))]
+			whole[key] = item
+		}
+	}
+	return whole
 }
 
 func FuzzPatch(f *testing.F) {
