@@ -75,7 +75,7 @@ test-seeds: ## run the seeds in .ci/seeds, which once failed
 test-invariants: ## run the store's model tests with invariant checks on each write
 	$(GOTEST) -tags invariants ./store -run 'Churn$$|RandomOperations|Compact|Invariants'
 
-test-complexity: ## compare each Redis command's work on a thousand and on a million elements (3 min)
+test-complexity: ## compare each Redis command's work on a thousand and on a million elements
 	OSTRAKA_TEST_LONG=1 $(GOTEST) -v -timeout 30m ./store/rediseval -run '^TestWorkFollowsComplexity$$'
 
 test-once: ## check exactly-once writes under faults: INCREMENTS (2000000)
